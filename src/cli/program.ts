@@ -4,6 +4,7 @@ import { packageVersion } from '../shared/package.js';
 import { EXIT, ExitError, formatError, toExitCode } from '../terminal/exit.js';
 import { guardOutput } from '../terminal/output.js';
 import {
+  COMMANDS,
   DESCRIPTION,
   GROUPS,
   HELP_GROUP,
@@ -73,8 +74,7 @@ const SYNONYMS: readonly (readonly string[])[] = [
   ['add', 'make', 'create', 'new'],
 ];
 
-const isCommandName = (word: string): boolean =>
-  Object.values(GROUPS).some((entries) => entries.some(({ name }) => name === word));
+const isCommandName = (word: string): boolean => COMMANDS.some(({ name }) => name === word);
 
 /**
  * Suggests the right subcommand for a misspelt one. For a command that can also be used alone

@@ -423,8 +423,8 @@ async function finishRestore(
 ): Promise<void> {
   const volumes = new LostVolumes(api, restored, {
     machines: file.machines,
-    lostNodes: restore?.lostNodes ?? [],
-    uncheckedVolumes: restore?.uncheckedVolumes ?? [],
+    lostNodes: restore?.options.lostNodes ?? [],
+    uncheckedVolumes: restore?.options.uncheckedVolumes ?? [],
     keys: readGivenOrSavedKeys(recoveryKeyFiles),
     keyFiles: recoveryKeyFiles,
   });
@@ -469,11 +469,8 @@ async function logIn(
   clusterId: string,
   firstToken: string | null,
 ): Promise<void> {
-  let login = await findSavedLogin(api, clusterId);
-  if (login === null) {
-    const token = firstToken ?? (await createLoginToken(api));
-    login = { name: clusterId, token };
-  }
+  const saved = await findSavedLogin(api, clusterId);
+  const login = saved ?? { name: clusterId, token: firstToken ?? (await createLoginToken(api)) };
 
   const machines = Object.fromEntries(
     file.machines.filter(runsManager).map((machine) => [getApiUrl(machine), machine.ssh as string]),

@@ -107,9 +107,7 @@ export async function probePorts(
     }));
 
   try {
-    const results = await Promise.all(
-      opened.map((listener) => checkListener(listener, listener.session)),
-    );
+    const results = await Promise.all(opened.map(checkListener));
     const failures = results.filter((failure) => failure !== null);
     if (failures.length > 0) return failures;
 
@@ -126,10 +124,7 @@ export async function probePorts(
 }
 
 /** Waits until the listener has opened its ports. Returns null, or why it could not open them. */
-async function checkListener(
-  { machine, ports }: Listener,
-  session: Session,
-): Promise<string | null> {
+async function checkListener({ machine, ports, session }: Listener & { session: Session }) {
   const line = await readFirstLine(session);
   if (line === 'listening') return null;
 

@@ -1,5 +1,3 @@
-/** Gets Node.js for the machines, from a file or from its makers. */
-import { createHash } from 'node:crypto';
 import { createReadStream, createWriteStream } from 'node:fs';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
@@ -78,7 +76,6 @@ async function downloadNode(
   path: string,
 ): Promise<string> {
   const url = `${baseUrl}/v${version}/node-v${version}-linux-${architecture}.tar.gz`;
-  const hash = createHash('sha256');
 
   print(`Downloading ${url}`);
   try {
@@ -86,13 +83,7 @@ async function downloadNode(
       signal: AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS),
     });
     if (!ok || body === null) throw new Error(`HTTP status ${status}`);
-    const hashed = async function* () {
-      for await (const chunk of body) {
-        hash.update(chunk);
-        yield chunk;
-      }
-    };
-    await pipeline(hashed, createWriteStream(path));
+    await pipeline(body, createWriteStream(path));
   } catch (error) {
     const { message, cause } = error as Error;
     throw new InstallError(
@@ -101,7 +92,7 @@ async function downloadNode(
     );
   }
 
-  const checksum = hash.digest('hex');
+  const checksum = await hashFile(path, 'node');
   if (checksum === checksums[architecture]) return path;
   throw new InstallError(
     'releaseUnavailable',

@@ -52,6 +52,10 @@ export function writeContexts(contexts: Contexts): void {
   replaceFileSync(file, `${JSON.stringify(contexts, null, 2)}\n`, 0o600);
 }
 
+/** Stores a login, and makes it the current one. */
+export const saveContext = (name: string, context: Context): void =>
+  writeContexts({ current: name, contexts: { ...readContexts().contexts, [name]: context } });
+
 /**
  * Replaces the managers of the current context with `listed`, unless that list is from another
  * cluster. The context keeps its aliases, and those of its addresses that are in `answered`.

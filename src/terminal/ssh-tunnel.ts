@@ -18,7 +18,7 @@ import { createHttpTransport } from '../client/http-call.js';
 import type { Redirect } from '../client/pool.js';
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
-import { readContexts, type Tunnel, writeContexts } from './contexts.js';
+import { saveContext, type Tunnel } from './contexts.js';
 import { findSharing, type Sharing } from './ssh-sharing.js';
 
 const READY = 'quorate-tunnel-is-ready';
@@ -265,7 +265,6 @@ export async function saveLogin({
 
   const answers = results.filter(({ kind }) => kind === 'ok');
   const isTunnelled = answers.length <= managers.length / 2;
-  const context = { managers, token, ...(isTunnelled && { tunnel: machines }) };
-  writeContexts({ current: name, contexts: { ...readContexts().contexts, [name]: context } });
+  saveContext(name, { managers, token, ...(isTunnelled && { tunnel: machines }) });
   return { isTunnelled };
 }

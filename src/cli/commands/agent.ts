@@ -5,13 +5,18 @@ import { isWindows } from '../../../system/platform.js';
 import { readAccess } from '../../agent/files.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import { EXIT, ExitError, formatError, invalidConfig, toExitCode } from '../../terminal/exit.js';
-import { continueOnOutputError, guardOutput, printStderr } from '../../terminal/output.js';
+import {
+  continueOnOutputError,
+  guardOutput,
+  printResult,
+  printStderr,
+} from '../../terminal/output.js';
 import { readJoinCredentials } from '../../terminal/token-file.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
-import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
+import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
 import { serviceManager } from '../lib/sd-notify.js';
 import { type NodeFlags, parseNodeFlags } from '../lib/worker-flags.js';
 import { serveAgent, WorkerProcess } from '../lib/worker-process.js';
@@ -155,12 +160,11 @@ async function serve(
     throw error;
   });
 
-  const json = flags.json === true;
   if (hasStarted) {
     const { name, address, directory } = await agent.serving;
     service.status(`serves ${address}`);
-    announce(
-      json,
+    printResult(
+      flags,
       { event: 'ready', agent: name, address, data: directory, pid: process.pid },
       `agent ${name} serves ${address} (data in ${directory})`,
     );
@@ -190,5 +194,5 @@ async function serve(
   }
   // A worker that failed earlier, and has been replaced since, may have set another exit code.
   process.exitCode = EXIT.ok;
-  announce(json, { event: 'stopped', reason }, `the agent stopped (${reason})`);
+  printResult(flags, { event: 'stopped', reason }, `the agent stopped (${reason})`);
 }

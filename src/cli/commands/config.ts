@@ -63,7 +63,7 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
   const configuration = await loadConfiguration<object>(processCommand, { file });
 
   // Print the settings before the check, which fails if the directory is not prepared yet.
-  printRows(toRows(listSettings(processCommand), configuration), json === true);
+  printList({ json }, toRows(listSettings(processCommand), configuration), formatRows);
   const summary = await processModule.check(configuration.flags);
   if (json !== true)
     print(`\n${configuration.file === null ? 'There is no configuration file. ' : ''}${summary}`);
@@ -110,15 +110,12 @@ function toRows(settings: readonly Setting[], { flags, origins }: ResolvedConfig
   });
 }
 
-function printRows(rows: ReturnType<typeof toRows>, json: boolean): void {
-  printList({ json }, rows, () =>
-    formatItems(rows, [
-      column('SETTING', ({ name }) => name),
-      column('VALUE', ({ value }) => value, { shrinks: true }),
-      column('FROM', ({ from }) => from),
-    ]),
-  );
-}
+const formatRows = (rows: Readonly<ReturnType<typeof toRows>>): string =>
+  formatItems(rows, [
+    column('SETTING', ({ name }) => name),
+    column('VALUE', ({ value }) => value, { shrinks: true }),
+    column('FROM', ({ from }) => from),
+  ]);
 
 /** Warns about variables with a misspelt name, which would have no effect. */
 async function warnAboutUnknownVariables(): Promise<void> {

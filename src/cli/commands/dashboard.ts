@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import type { Command } from 'commander';
 import { UsageError } from '../../terminal/exit.js';
-import { isTerminal } from '../../terminal/output.js';
+import { isTerminal, printResult } from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -9,7 +9,7 @@ import {
   withClient,
 } from '../lib/command.js';
 import { DashboardProxy } from '../lib/dashboard-proxy.js';
-import { announce, untilStopped } from '../lib/lifetime.js';
+import { untilStopped } from '../lib/lifetime.js';
 import { findOtherManagers } from '../lib/other-managers.js';
 import { parseInteger } from '../lib/parse.js';
 
@@ -47,7 +47,7 @@ export const command = (): Command =>
       });
 
       const address = proxy.address('reusable');
-      announce(flags.json === true, { event: 'ready', address }, `${address}\nCtrl-C ends it.`);
+      printResult(flags, { event: 'ready', address }, `${address}\nCtrl-C ends it.`);
       // The address contains a login key. Other users can see the browser's arguments, so the
       // browser gets a key that works only once.
       if (flags.open && isTerminal(process.stdout)) openBrowser(proxy.address('once'));

@@ -3,15 +3,16 @@
  * application runs afterwards. The deployment's state decides the exit code. The services are read
  * only to inform the user, so a failure to read them never changes the outcome.
  */
+
 import type { Client } from '../../client/client.js';
 import { DeploymentError } from '../../client/deployment.js';
 import { formatRelease } from '../../model/differences.js';
-import { QuorateError } from '../../protocol/errors.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { tryRead } from '../lib/command.js';
 import {
   createProgressPrinter,
   listProbationRemarks,
@@ -27,20 +28,17 @@ export type Part = Pick<Change, 'kind' | 'id'>;
 const PROGRESS_EVERY_MS = 1000;
 const MAX_RUN_CHARS = 120;
 
-/** How a wait has ended. `error` is null if the deployment has succeeded. */
-export interface DeploymentResult {
-  readonly deployment: DeploymentView;
-  readonly error: DeploymentError | null;
-}
-
-/** Prints the progress to stderr, and after a failure the last output of the task that failed. */
+/**
+ * Prints the progress to stderr, and after a failure the last output of the task that failed. The
+ * result has no error if the deployment has succeeded.
+ */
 export async function followDeployment(
   client: Client,
   application: string,
   number: number,
   timeout: number,
   printProgress = createProgressPrinter(),
-): Promise<DeploymentResult> {
+): Promise<{ readonly deployment: DeploymentView; readonly error: DeploymentError | null }> {
   let lastState = '';
   let nextListAt = 0;
   const onProgress = async ({ state, changes, failure }: DeploymentView): Promise<void> => {
@@ -57,8 +55,7 @@ export async function followDeployment(
     );
     const services = await tryRead(client.services.list());
     nextListAt = systemClock.nowMs() + PROGRESS_EVERY_MS;
-    if (services instanceof QuorateError) return;
-    for (const service of services) if (changedIds.has(service.id)) printProgress(service);
+    for (const service of services ?? []) if (changedIds.has(service.id)) printProgress(service);
   };
 
   try {
@@ -69,15 +66,6 @@ export async function followDeployment(
     const { deployment } = error;
     if (deployment.failure !== null) printOutput(deployment.failure);
     return { deployment, error };
-  }
-}
-
-async function tryRead<Value>(request: PromiseLike<Value>): Promise<Value | QuorateError> {
-  try {
-    return await request;
-  } catch (error) {
-    if (error instanceof QuorateError) return error;
-    throw error;
   }
 }
 
@@ -95,7 +83,7 @@ export async function printSummary(
     Array.from(parts, async ([title, { kind, id }]) => {
       const change = changes.find((other) => other.kind === kind && other.id === id);
       const service = kind === 'service' ? await tryRead(client.services.get(id)) : null;
-      const isKnown = service !== null && !(service instanceof QuorateError);
+      const isKnown = service !== null;
       const runs = isKnown ? describeRunning(service) : change?.now?.runs;
 
       const heading = `  ${title} (${describeOutcome(deployment, change)})`;

@@ -3,10 +3,10 @@ import { createInitialCa } from '../../manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
+import { printResult } from '../../terminal/output.js';
 import { outOption } from '../../terminal/token-file.js';
 import { jsonOption } from '../lib/command.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
-import { announce } from '../lib/lifetime.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
 
 interface Flags {
@@ -51,8 +51,8 @@ async function init({ dataDir, out, recoveryKeyFile, json }: Flags): Promise<voi
     },
   );
 
-  announce(
-    json === true,
+  printResult(
+    { json },
     { event: 'prepared', cluster: clusterId, data: directory, ...secrets },
     [
       `${directory} is ready. Its manager bootstraps cluster ${clusterId} when you start it: quorate manager --data-dir ${directory}`,

@@ -6,9 +6,9 @@ import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-in
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
+import { printResult } from '../../terminal/output.js';
 import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { jsonOption } from '../lib/command.js';
-import { announce } from '../lib/lifetime.js';
 import { parseManagerAddresses } from '../lib/parse.js';
 
 interface Flags {
@@ -51,8 +51,8 @@ export const command = (): Command =>
 
         const cluster = intent.joinTarget?.clusterId;
         const note = aside === null ? '' : ` (its old data is in ${aside})`;
-        announce(
-          json === true,
+        printResult(
+          { json },
           { event: 'prepared', cluster, data: directory, aside },
           `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate ${getStartCommand(directory)} --data-dir ${directory} --name NAME --listen HOST:PORT${note}`,
         );

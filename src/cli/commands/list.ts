@@ -1,14 +1,14 @@
 import { type Command, Option } from 'commander';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { printResult, printStderr } from '../../terminal/output.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
+import { type ClusterFlags, createListCommand, tryRead, withClient } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
 import { listOwnFlags, refuseFlags } from '../lib/flag-use.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
 import { parseId, parseLimit } from '../lib/parse.js';
 import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/task-filter.js';
-import { describeUsage, tryGetUsage } from '../lib/usage.js';
+import { describeUsage } from '../lib/usage.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';
@@ -39,7 +39,7 @@ export const command = (): Command =>
         if (taskId !== undefined) {
           const task = await client.getTask(parseId(taskId, 'task'));
           const isMeasured = task.state === 'running' && flags.json !== true;
-          const usage = isMeasured ? await tryGetUsage(client, { taskId }) : null;
+          const usage = isMeasured ? await tryRead(client.cluster.getUsage({ taskId })) : null;
           const rows = usage?.tasks.flatMap(describeUsage);
           return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs(), rows));
         }

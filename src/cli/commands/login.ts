@@ -4,11 +4,11 @@ import type { Command } from 'commander';
 import { Client } from '../../client/client.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { pluralize } from '../../model/counts.js';
-import { parseToken, withSystemCa } from '../../protocol/token.js';
+import { withSystemCa } from '../../protocol/token.js';
 import {
   type Contexts,
   readContexts,
-  type Tunnel,
+  saveContext,
   writeContexts,
 } from '../../terminal/contexts.js';
 import { UsageError } from '../../terminal/exit.js';
@@ -19,7 +19,7 @@ import {
   systemCaOption,
   tokenFileOption,
 } from '../../terminal/token-file.js';
-import { jsonOption, requestTimeoutOption } from '../lib/command.js';
+import { findTunnel, jsonOption, openTunnel, requestTimeoutOption } from '../lib/command.js';
 import { isDataDirectory, requireAccess } from '../lib/config/agents.js';
 import { CONNECTION_FLAGS, refuseFlags } from '../lib/flag-use.js';
 import { ListCommand } from '../lib/list-command.js';
@@ -59,45 +59,20 @@ async function login(addresses: string | undefined, flags: Flags, self: Command)
     refuseFlags(self, [...CONNECTION_FLAGS, '--system-ca'], 'needs the address of a manager');
 
   const before = readContexts();
-  if (addresses !== undefined && isDataDirectory(addresses)) addAgent(before, addresses, flags);
+  if (addresses !== undefined && isDataDirectory(addresses)) addAgent(addresses, flags);
   else if (addresses !== undefined) await addContext(before, addresses, flags);
   else if (flags.context !== undefined) useContext(before, flags.context, flags);
   else list(before, flags.json === true);
 }
 
 /** Stores only the path, because an agent's address and token can change at each start. */
-function addAgent(before: Contexts, dataDir: string, { context = 'agent', json }: Flags): void {
+function addAgent(dataDir: string, { context = 'agent', json }: Flags): void {
   requireAccess(dataDir);
   const name = parseId(context, 'context');
   const managers = [resolve(dataDir)];
-  writeContexts({
-    current: name,
-    contexts: { ...before.contexts, [name]: { managers, token: null } },
-  });
+  saveContext(name, { managers, token: null });
   const text = `${name}: commands use the agent in ${managers[0]}`;
   printResult({ json }, { context: name, managers }, text);
-}
-
-/**
- * If an earlier login reaches these managers through SSH, the new login keeps that tunnel, which
- * may be the only way to the managers. Other clusters may have the same private addresses, so both
- * tokens must belong to the same cluster.
- */
-function findEarlierTunnel({ contexts }: Contexts, addresses: readonly string[], token = '') {
-  for (const context of Object.values(contexts)) {
-    if (context.tunnel === undefined) continue;
-    const isSameCluster = parseToken(context.token ?? '')?.cluster === parseToken(token)?.cluster;
-    if (isSameCluster && addresses.every((address) => context.managers.includes(address)))
-      return context.tunnel;
-  }
-  return undefined;
-}
-
-async function openTunnel(tunnel: Tunnel, addresses: string[], timeoutMs: number) {
-  const { SshTunnel } = await import('../../terminal/ssh-tunnel.js');
-  const ssh = new SshTunnel(tunnel);
-  await ssh.open(timeoutMs, addresses);
-  return ssh;
 }
 
 /**
@@ -129,30 +104,24 @@ async function addContext(
   const name = parseId(context ?? toDefaultName(provided[0] as string), 'context');
   const timeoutMs = parseDurationFlag(requestTimeout, '--request-timeout');
 
-  const tunnel = findEarlierTunnel(before, provided, token);
-  const ssh = tunnel && (await openTunnel(tunnel, provided, timeoutMs));
+  // If an earlier login reaches these managers through SSH, the new login keeps that tunnel, which
+  // may be the only way to the managers.
+  const tunnel = findTunnel(Object.values(before.contexts), provided, token);
+  const ssh = await openTunnel({ managers: provided, credentials, tunnel }, timeoutMs);
 
   const transport = createHttpTransport({ ...credentials, redirect: ssh?.redirect });
-  const client = new Client({
-    managers: provided,
-    requestTimeout: timeoutMs,
-    transport,
-  });
+  const client = new Client({ managers: provided, requestTimeout: timeoutMs, transport });
 
   try {
     const caller = await client.tokens.whoAmI();
     // If the token lacks the right to read, this call fails before the stored token is replaced.
     const { managers, aliases } = await discoverManagers(client, provided, credentials.token);
 
-    const stored = {
+    saveContext(name, {
       managers,
       token: credentials.token ?? null,
       ...(aliases.length > 0 && { aliases }),
       ...(tunnel && { tunnel }),
-    };
-    writeContexts({
-      current: name,
-      contexts: { ...before.contexts, [name]: stored },
     });
 
     const who =

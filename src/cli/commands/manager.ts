@@ -8,7 +8,7 @@ import {
   toFlag,
 } from '../../manager/shared/config.js';
 import { ExitError, formatError, toExitCode } from '../../terminal/exit.js';
-import { continueOnOutputError, printStderr } from '../../terminal/output.js';
+import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
 import { readCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { collect } from '../lib/command.js';
 import {
@@ -17,7 +17,7 @@ import {
   type ServiceFlags,
   TUNING_GROUP,
 } from '../lib/config/configuration.js';
-import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
+import { type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { serviceManager } from '../lib/sd-notify.js';
 
 export type Flags = ManagerOptions & ServiceFlags & { readonly tokenFile?: string };
@@ -195,7 +195,6 @@ async function serve(
   const { openManager } = await import('../../manager/open.js');
   (await import('../../manager/heap-growth.js')).limitHeapGrowth();
 
-  const json = flags.json === true;
   const service = serviceManager();
   const { stderrLogger } = await import('../../shared/logger.js');
   const manager = await openManager(flags, {
@@ -204,8 +203,8 @@ async function serve(
     token: () => readCredentials(flags.tokenFile, flags).token,
     onWait: ({ name, at, directory }) => {
       service.status('does not belong to a cluster yet, and is looking for one');
-      announce(
-        json,
+      printResult(
+        flags,
         { event: 'waiting', manager: name, address: at.api, data: directory, pid: process.pid },
         `manager ${name} does not belong to a cluster yet, and is looking for one (data in ${directory})`,
       );
@@ -217,8 +216,8 @@ async function serve(
   onStarted();
   const { config } = manager;
   service.status(`serves ${manager.apiAddress}`);
-  announce(
-    json,
+  printResult(
+    flags,
     {
       event: 'ready',
       manager: config.name,
@@ -233,7 +232,7 @@ async function serve(
 
   const reason = await Promise.race([stopped, manager.failed]);
   service.stopping();
-  stopWithin(STOP_MS, `manager ${config.name}`);
+  stopWithin(() => STOP_MS, `manager ${config.name}`);
   if (reason instanceof Error) {
     // The manager has halted, and acknowledges nothing more. Everything that it acknowledged is on
     // a majority of the disks.
@@ -243,8 +242,8 @@ async function serve(
   }
 
   await manager.stop();
-  announce(
-    json,
+  printResult(
+    flags,
     { event: 'stopped', manager: config.name, reason },
     `manager ${config.name} stopped (${reason})`,
   );

@@ -58,37 +58,40 @@ export function command(): Command {
     .addCommand(okToStop());
 }
 
-interface ManagerChange {
-  readonly description: string;
-  /** Asks the cluster for the change, and returns what --json prints. */
-  request(client: Client, name: string): Promise<object>;
-  /** Waits until the change has taken effect, and returns the text for the user. */
-  awaitEffect(client: Client, name: string): Promise<string>;
-}
-
-function createManagerCommand(
-  commandName: string,
-  { description, request, awaitEffect }: ManagerChange,
-): Command {
-  return createClusterCommand(commandName, description)
+/**
+ * `change` waits until the change has taken effect. It returns what --json prints, and the text for
+ * the user.
+ */
+const createManagerCommand = (
+  verb: string,
+  description: string,
+  change: (client: Client, name: string) => Promise<{ view: object; text: string }>,
+): Command =>
+  createClusterCommand(verb, description)
     .argument('<name>', 'the manager')
-    .action(async (name: string, flags: ClusterFlags) => {
-      await withClient(flags, async (client) => {
-        const view = await request(client, parseId(name, 'manager'));
-        printResult(flags, view, await awaitEffect(client, name));
-      });
-    });
-}
+    .action((name: string, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        const { view, text } = await change(client, parseId(name, 'manager'));
+        printResult(flags, view, text);
+      }),
+    );
 
-/** Waits until `isDone` returns true, or the client times out. The change continues in any case. */
-async function waitForMembership(
+/**
+ * Waits until the manager has one of these roles, or is gone if there are none. If the client times
+ * out first, the change continues all the same.
+ */
+async function waitForRole(
   client: Client,
-  isDone: (response: ManagersResponse) => boolean,
+  name: string,
+  roles: readonly ManagerView['role'][],
 ): Promise<ManagersResponse> {
   const deadlineAt = systemClock.nowMs() + client.timeoutMs;
   for (;;) {
     const response = await client.managers.getMembership();
-    if (isDone(response)) return response;
+    const own = response.managers.filter((manager) => manager.name === name);
+    const isDone =
+      roles.length === 0 ? own.length === 0 : own.some(({ role }) => roles.includes(role));
+    if (isDone) return response;
 
     if (systemClock.nowMs() > deadlineAt) {
       printStderr(
@@ -115,54 +118,44 @@ function warnOfTwoVoters({ managers }: ManagersResponse): void {
 }
 
 const remove = (): Command =>
-  createManagerCommand('remove', {
-    description: 'Remove a manager from the cluster for good. Its data stays on its disk.',
-    request: async (client, name) => {
+  createManagerCommand(
+    'remove',
+    'Remove a manager from the cluster for good. Its data stays on its disk.',
+    async (client, name) => {
       await client.managers.delete(name);
-      return { name, removed: true };
+      warnOfTwoVoters(await waitForRole(client, name, []));
+      const text = `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
+      return { view: { name, removed: true }, text };
     },
-    awaitEffect: async (client, name) => {
-      const isGone = (response: ManagersResponse): boolean =>
-        response.managers.every((manager) => manager.name !== name);
-      warnOfTwoVoters(await waitForMembership(client, isGone));
-      return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
-    },
-  });
+  );
 
 const promote = (): Command =>
-  createManagerCommand('promote', {
-    description:
-      'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
-    request: (client, name) => client.managers.promote(name),
-    awaitEffect: async (client, name) => {
-      await waitForMembership(client, ({ managers: all }) =>
-        all.some(
-          (manager) => manager.name === name && ['follower', 'leader'].includes(manager.role),
-        ),
-      );
-      return `${name} votes`;
+  createManagerCommand(
+    'promote',
+    'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
+    async (client, name) => {
+      const view = await client.managers.promote(name);
+      await waitForRole(client, name, ['follower', 'leader']);
+      return { view, text: `${name} votes` };
     },
-  });
+  );
 
 const demote = (): Command =>
-  createManagerCommand('demote', {
-    description:
-      'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
-    request: (client, name) => client.managers.demote(name),
-    awaitEffect: async (client, name) => {
-      const isLearner = (response: ManagersResponse): boolean =>
-        response.managers.some((manager) => manager.name === name && manager.role === 'learner');
-      warnOfTwoVoters(await waitForMembership(client, isLearner));
-      return `${name} is a learner`;
+  createManagerCommand(
+    'demote',
+    'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
+    async (client, name) => {
+      const view = await client.managers.demote(name);
+      warnOfTwoVoters(await waitForRole(client, name, ['learner']));
+      return { view, text: `${name} is a learner` };
     },
-  });
+  );
 
 const transfer = (): Command =>
-  createManagerCommand('transfer', {
-    description: 'Hand leadership to this manager.',
-    request: (client, name) => client.managers.transferLeadership(name),
-    awaitEffect: async (_client, name) => `${name} leads`,
-  });
+  createManagerCommand('transfer', 'Hand leadership to this manager.', async (client, name) => ({
+    view: await client.managers.transferLeadership(name),
+    text: `${name} leads`,
+  }));
 
 /** Only prints commands, because a new manager joins by itself when it starts. */
 const add = (): Command =>

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { type Command, Option } from 'commander';
 import type { AlertCode } from '../../model/alert.js';
 import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN, type ChannelFormat } from '../../model/channel.js';
@@ -112,10 +112,12 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
   if (!new RegExp(CHANNEL_NAME_PATTERN).test(name))
     throw new UsageError('the name of a channel has up to 63 letters, digits, _ . and -');
 
-  const { format, authorizationFile } = flags;
+  const { format, authorizationFile: file } = flags;
+  const header =
+    file === undefined ? null : await readFile(file, 'utf8').catch(rethrowReadError(file));
   const channel = {
     format,
-    ...(authorizationFile !== undefined && { authorization: readHeader(authorizationFile) }),
+    ...(header !== null && { authorization: header.trim() }),
     url: (await readSecret(`the URL of ${name}`)).trim(),
     include: toCodes(flags.include),
     exclude: toCodes(flags.exclude),
@@ -125,14 +127,6 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
     const text = `channel ${name} is set: try it with quorate notify test ${name}`;
     printResult(flags, await channels.upsert(name, channel), text);
   });
-}
-
-function readHeader(path: string): string {
-  try {
-    return readFileSync(path, 'utf8').trim();
-  } catch (error) {
-    return rethrowReadError(path)(error as NodeJS.ErrnoException);
-  }
 }
 
 /** The manager checks the codes, because its release may know more codes than this command. */

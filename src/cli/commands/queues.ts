@@ -17,7 +17,6 @@ import {
   type GroupOrder,
   type QueueOptions,
   type QueueView,
-  type StarvedBy,
 } from '../../protocol/schemas/queues.js';
 import { UsageError } from '../../terminal/exit.js';
 import {
@@ -41,8 +40,8 @@ import { formatGroup, formatGroups } from '../lib/group-table.js';
 import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-flags.js';
 import { parseId } from '../lib/parse.js';
 import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queue-table.js';
-import { formatFields, formatTable } from '../lib/table.js';
-import { formatQueueTimes, formatSlowest } from '../lib/times.js';
+import { type FieldRow, formatFields, formatTable } from '../lib/table.js';
+import { formatPercentiles, formatSlowest } from '../lib/times.js';
 import {
   type GroupAction,
   LIMIT_GROUP,
@@ -259,16 +258,8 @@ async function showQueue(client: Client, name: string, flags: Flags): Promise<vo
   const { group, groups: order } = flags;
   if (group !== undefined)
     return printResult(flags, await client.queues.getGroup(name, group), formatGroup);
-  if (order !== undefined) return listGroups(client, name, order, flags);
-  return showDetails(client, name, flags);
-}
+  if (order === undefined) return showDetails(client, name, flags);
 
-async function listGroups(
-  client: Client,
-  name: string,
-  order: GroupOrder,
-  flags: Flags,
-): Promise<void> {
   const { groups, total } = await client.queues.getGroups(name, {
     order,
     limit: MAX_LISTED_GROUPS,
@@ -334,28 +325,36 @@ function formatQueue(queue: QueueView): string {
     defaults,
     ...others
   } = queue.settings;
+  const { failingSince, times } = queue;
+  const { starvedBy, quotaSpentUntil } = queue.bottleneck ?? {};
   return formatFields([
     ['queue', queue.name],
     ['state', formatState(queue)],
     ['tasks', formatCounts(queue.counts)],
     ['pending', formatCounts(queue.pendingReasons)],
     ['retrying', formatCount(queue.retrying ?? 0)],
-    ...formatFailing(queue),
+    failingSince !== undefined && [
+      'failing',
+      `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${queue.name}`,
+    ],
     ['oldest due', formatOldest(queue)],
     ['held back by', queue.bottleneck?.detail ?? '-'],
-    ...formatStarvedBy(queue.bottleneck?.starvedBy),
-    ...formatSpentQuota(queue.bottleneck?.quotaSpentUntil),
+    starvedBy !== undefined && ['starved', formatStarvation(starvedBy)],
+    quotaSpentUntil !== undefined && [
+      'quota',
+      `spent until ${formatTime(quotaSpentUntil)}. ${SPENT_QUOTA_ADVICE}`,
+    ],
     ...formatRecent(queue),
-    ...formatQueueTimes(queue),
+    times !== undefined && ['wait time', formatPercentiles(times.wait)],
+    times !== undefined && ['run time', formatPercentiles(times.run)],
     ['groups', formatCount(queue.groups)],
-    ...(queue.halted?.listed ?? []).map(({ group, taskId, failed }): [string, string] => [
-      'halted',
-      `${JSON.stringify(group)} at ${taskId} (${formatCount(failed)} failed)`,
-    ]),
-    ...(queue.pausedGroups ?? []).map((group): [string, string] => [
-      'paused group',
-      JSON.stringify(group),
-    ]),
+    ...(queue.halted?.listed ?? []).map(
+      ({ group, taskId, failed }): FieldRow => [
+        'halted',
+        `${JSON.stringify(group)} at ${taskId} (${formatCount(failed)} failed)`,
+      ],
+    ),
+    ...(queue.pausedGroups ?? []).map((group): FieldRow => ['paused group', JSON.stringify(group)]),
     ['limits', formatLimits({ concurrency, rateLimit })],
     ['per group', formatLimits(perGroup)],
     ['ordered', ordered ? 'yes' : 'no'],
@@ -366,15 +365,3 @@ function formatQueue(queue: QueueView): string {
     ...formatOptions(QUEUE_ROWS, others, formatTime),
   ]);
 }
-
-function formatFailing({ name, failingSince }: QueueView): [string, string][] {
-  if (failingSince === undefined) return [];
-  const text = `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${name}`;
-  return [['failing', text]];
-}
-
-const formatStarvedBy = (starvedBy: StarvedBy | undefined): [string, string][] =>
-  starvedBy === undefined ? [] : [['starved', formatStarvation(starvedBy)]];
-
-const formatSpentQuota = (until: number | undefined): [string, string][] =>
-  until === undefined ? [] : [['quota', `spent until ${formatTime(until)}. ${SPENT_QUOTA_ADVICE}`]];

@@ -23,6 +23,7 @@ import {
   createClusterCommand,
   createListCommand,
   forEachId,
+  tryRead,
   withClient,
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
@@ -30,7 +31,7 @@ import { refuseFlags } from '../lib/flag-use.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
-import { describeGrowth, tryGetUsage, usageColumns } from '../lib/usage.js';
+import { describeGrowth, usageColumns } from '../lib/usage.js';
 import { createExecCommand } from './exec.js';
 import {
   addRolloutOptions,
@@ -105,7 +106,9 @@ export const command = (): Command =>
 async function listServices(client: Client, flags: ClusterFlags): Promise<void> {
   const services = await client.services.list();
   // The table needs only the totals of each service, so no single instances are requested.
-  const usage = flags.json ? null : await tryGetUsage(client, { kind: 'instance', limit: 0 });
+  const usage = flags.json
+    ? null
+    : await tryRead(client.cluster.getUsage({ kind: 'instance', limit: 0 }));
   const ifEmpty = 'no services yet: quorate apply FILE creates them';
   printList(flags, services, () => formatServices(services, usage), ifEmpty);
 }
@@ -116,7 +119,9 @@ async function showService(client: Client, name: string, flags: ShowFlags): Prom
   });
   const serviceId = await resolveId(client, 'service', name);
   const service = await client.services.get(serviceId, query);
-  const usage = flags.json ? null : await tryGetUsage(client, { serviceId, limit: 1000 });
+  const usage = flags.json
+    ? null
+    : await tryRead(client.cluster.getUsage({ serviceId, limit: 1000 }));
   printResult(flags, service, () => formatService(service, usage));
 }
 

@@ -5,6 +5,8 @@ import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { omitUndefined, parseId } from '../lib/parse.js';
 
+type Flags = ClusterFlags & { readonly requestId?: string };
+
 export const command = (): Command =>
   createClusterCommand(
     'signal',
@@ -17,20 +19,13 @@ export const command = (): Command =>
       '--request-id <id>',
       'an id that makes the command safe to repeat: only the first signal with this id is delivered',
     )
-    .action(
-      async (
-        id: string,
-        name: string,
-        text: string,
-        flags: ClusterFlags & { requestId?: string },
-      ) => {
-        const [taskId, value] = [parseId(id, 'task'), parseValue(text)];
-        await withClient(flags, (client) =>
-          client.signal(taskId, name, value, omitUndefined({ requestId: flags.requestId })),
-        );
-        printResult(flags, { id: taskId, name }, `${taskId}  signalled`);
-      },
-    );
+    .action(async (id: string, name: string, text: string, flags: Flags) => {
+      const [taskId, value] = [parseId(id, 'task'), parseValue(text)];
+      await withClient(flags, (client) =>
+        client.signal(taskId, name, value, omitUndefined({ requestId: flags.requestId })),
+      );
+      printResult(flags, { id: taskId, name }, `${taskId}  signalled`);
+    });
 
 function parseValue(text: string): unknown {
   try {

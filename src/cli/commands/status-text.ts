@@ -38,10 +38,10 @@ export function formatStatus(
     formatFields([
       ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
       ['leader', leader],
-      ...(tolerance === undefined ? [] : [['quorum', formatFailureTolerance(tolerance)] as const]),
+      tolerance !== undefined && ['quorum', formatFailureTolerance(tolerance)],
       ['tasks', formatTaskCounts(best.tasks)],
       ['nodes', formatNodeCounts(best.nodes)],
-      ...(best.backupStore ? [['backup', formatLastBackup(best.backupStore)] as const] : []),
+      best.backupStore != null && ['backup', formatLastBackup(best.backupStore)],
       ['version', formatReleases(best, statuses)],
       ['upgrade', formatClusterVersion(best.clusterVersion)],
     ]),

@@ -105,15 +105,12 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
     if (request.array !== undefined) return waitForWorkflow(client, result.id, flags);
 
     const bar = new ProgressBar(`waiting for ${result.id}`, () => ({ done: 0 }));
-    const removeListeners = onInterrupt(
+    const task = await waitOrLeave(
+      client.waitForLatest(result.id),
       bar,
       () =>
         `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`,
     );
-    const task = await client.waitForLatest(result.id).finally(() => {
-      removeListeners();
-      bar.stop();
-    });
 
     printResult(flags, task, formatFinalState);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
@@ -130,33 +127,30 @@ async function submitWorkflow(workflow: WorkflowRequest, flags: Flags): Promise<
 }
 
 async function waitForWorkflow(client: Client, id: string, { json = false }: Flags): Promise<void> {
-  const removeListeners = onInterrupt(
+  const view = await waitOrLeave(
+    followWorkflow(client, id, { isQuiet: json }),
     null,
     () => `${id} continues: 'quorate workflows ${id}' shows it, 'quorate cancel ${id}' stops it`,
   );
-  const view = await followWorkflow(client, id, { isQuiet: json }).finally(removeListeners);
   printResult({ json }, view, formatFinalState);
   if (view.state !== 'succeeded') throw new ExitError(EXIT.failed);
 }
 
-/**
- * Makes Ctrl-C print `text` and exit, leaving the tasks running. Returns a function that removes
- * the signal handlers.
- */
-function onInterrupt(bar: ProgressBar | null, text: () => string): () => void {
-  const removeListeners = (): void => {
+/** Waits for `work`. Meanwhile, Ctrl-C prints `text` and exits, leaving the tasks running. */
+function waitOrLeave<T>(work: Promise<T>, bar: ProgressBar | null, text: () => string): Promise<T> {
+  const stopWaiting = (): void => {
     process.off('SIGINT', leave).off('SIGTERM', leave);
+    bar?.stop();
   };
   const leave = (signal: NodeJS.Signals): void => {
-    removeListeners();
-    bar?.stop();
+    stopWaiting();
     printStderr(text());
     // Without our listeners, the same signal now ends the process, as the shell expects.
     process.kill(process.pid, signal);
   };
 
   process.on('SIGINT', leave).on('SIGTERM', leave);
-  return removeListeners;
+  return work.finally(stopWaiting);
 }
 
 interface Line {
@@ -308,20 +302,15 @@ class FileSubmission {
       total: ids.length,
       note: tally.unsuccessful === 0 ? '' : `${formatCount(tally.unsuccessful)} without success`,
     }));
-    const removeListeners = onInterrupt(
-      bar,
-      () =>
-        `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
-    );
+    const describeRest = (): string =>
+      `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`;
 
-    await forEachConcurrently(ids, async (taskId) => {
+    const allFinished = forEachConcurrently(ids, async (taskId) => {
       const task = await client.waitForLatest(taskId);
       tally.finished += 1;
       if (task.state !== 'succeeded') tally.unsuccessful += 1;
       printResult(this.#flags, task, formatFinalState);
-    }).finally(() => {
-      removeListeners();
-      bar.stop();
     });
+    await waitOrLeave(allFinished, bar, describeRest);
   }
 }

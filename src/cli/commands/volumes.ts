@@ -55,17 +55,12 @@ const deleteCommand = (): Command =>
   createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
     .argument('<name...>', 'the volumes. NAME@ID means only a copy that was set aside')
     .action((names: string[], flags: ClusterFlags) => {
-      for (const name of names) checkVolumeName(name);
+      // Of `NAME@ID`, only the name is checked.
+      for (const name of names) parseId(name.replace(/@.*/s, ''), 'volume');
       return withClient(flags, (client) =>
         forEachId(names, (name) => deleteVolumeOrCopy(client, name, flags)),
       );
     });
-
-/** Accepts `NAME` or `NAME@ID`, and checks only the name. */
-function checkVolumeName(word: string): void {
-  const [name = ''] = word.split('@');
-  parseId(name, 'volume');
-}
 
 async function deleteVolumeOrCopy(
   client: Client,

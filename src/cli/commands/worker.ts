@@ -4,7 +4,7 @@ import { Command, Option } from 'commander';
 import { pluralize } from '../../model/counts.js';
 import { nameOf } from '../../protocol/flag-names.js';
 import { EXIT, ExitError, formatError, invalidConfig, UsageError } from '../../terminal/exit.js';
-import { continueOnOutputError, printStderr } from '../../terminal/output.js';
+import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
 import { tokenFileOption } from '../../terminal/token-file.js';
 import { getDefaultSlots } from '../../worker/create-handlers.js';
 import { warnIfReadable } from '../../worker/executors/exec/exec-user.js';
@@ -15,7 +15,7 @@ import { findOwnInstance } from '../../worker/own-instance.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { collect, managersOption } from '../lib/command.js';
 import { addServiceOptions, configurable } from '../lib/config/configuration.js';
-import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
+import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
 import { serviceManager } from '../lib/sd-notify.js';
 import {
   type Flags,
@@ -288,8 +288,8 @@ function announceReady(
   if (containers) capabilities.push('containers');
   capabilities.push(...handlerNames);
 
-  announce(
-    flags.json === true,
+  printResult(
+    flags,
     { event: 'ready', node, handlers: handlerNames, exec, containers, isolation, pid: process.pid },
     `worker ${node} is registered (runs ${capabilities.join(', ') || 'nothing'})`,
   );
@@ -312,8 +312,8 @@ async function serve(
   const created = await createWorker(flags, parsed);
   const { worker } = created;
 
-  announce(
-    flags.json === true,
+  printResult(
+    flags,
     { event: 'starting', node, pid: process.pid },
     `worker ${node} connects to ${managers.join(', ')}`,
   );
@@ -342,9 +342,5 @@ async function serve(
   });
 
   if (reason instanceof Error) throw new ExitError(EXIT.failed);
-  announce(
-    flags.json === true,
-    { event: 'stopped', node, reason },
-    `worker ${node} stopped (${reason})`,
-  );
+  printResult(flags, { event: 'stopped', node, reason }, `worker ${node} stopped (${reason})`);
 }

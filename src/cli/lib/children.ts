@@ -85,8 +85,8 @@ export class Child {
     this.ready = new Promise((resolve, reject) => {
       const stdout = createInterface({ input: this.#process.stdout as NodeJS.ReadableStream });
       stdout.on('line', (line) => {
-        const event = parseEvent(line);
-        if (event === null) keep(line);
+        const event = tryParseObject(line);
+        if (event?.['event'] === undefined) keep(line);
         else if (event['event'] === 'ready') resolve(event);
       });
       void this.exited.then((exit) =>
@@ -144,11 +144,6 @@ function environment(): NodeJS.ProcessEnv {
   return { ...Object.fromEntries(kept), QUORATE_CONFIG: devNull };
 }
 
-function parseEvent(line: string): Record<string, unknown> | null {
-  const value = tryParseObject(line);
-  return value !== null && 'event' in value ? value : null;
-}
-
 export interface LocalManager {
   /** m1 bootstraps the cluster, and ids follow the order of the names. */
   readonly serverId: number;
@@ -202,11 +197,8 @@ export async function allocateManagers(
   const taken = new Set<number>();
   const members: LocalManager[] = [];
   for (let serverId = 1; serverId <= total; serverId += 1) {
-    const apiPort = await freePort(taken, requested === null ? null : requested.api + serverId - 1);
-    const peerPort = await freePort(
-      taken,
-      requested === null ? null : requested.peer + serverId - 1,
-    );
+    const apiPort = await freePort(taken, requested && requested.api + serverId - 1);
+    const peerPort = await freePort(taken, requested && requested.peer + serverId - 1);
     members.push({
       serverId,
       name: `m${serverId}`,

@@ -26,7 +26,12 @@ import { QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import { systemClock } from '../../shared/clock.js';
 import { decodeToJson } from '../../shared/payload.js';
-import { currentContext, readContexts, type Tunnel } from '../../terminal/contexts.js';
+import {
+  type Context,
+  currentContext,
+  readContexts,
+  type Tunnel,
+} from '../../terminal/contexts.js';
 import { EXIT, ExitError, formatError, toExitCode } from '../../terminal/exit.js';
 import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
 import type { SshTunnel } from '../../terminal/ssh-tunnel.js';
@@ -149,6 +154,13 @@ export async function forEachId(
   if (firstExitCode !== null) throw new ExitError(firstExitCode);
 }
 
+/** Returns null if the request fails. This is for details that a command only adds to its output. */
+export const tryRead = <Value>(request: PromiseLike<Value>): Promise<Value | null> =>
+  Promise.resolve(request).catch((error: unknown) => {
+    if (error instanceof QuorateError) return null;
+    throw error;
+  });
+
 const MAX_CONCURRENT_REQUESTS = 64;
 
 /** Calls `act` for each item in order, with a limited number of calls in flight. */
@@ -206,7 +218,7 @@ interface Target {
   readonly managers: string[];
   readonly credentials: Credentials;
   /** The tunnel of the login, if the command uses it. */
-  readonly tunnel?: Tunnel;
+  readonly tunnel?: Tunnel | undefined;
 }
 
 let sharedTunnel: Promise<SshTunnel> | undefined;
@@ -218,6 +230,14 @@ function loadTunnel(machines: Tunnel): Promise<SshTunnel> {
   return sharedTunnel;
 }
 
+/** Other clusters may have the same private addresses, so the token must match the login too. */
+export function findTunnel(logins: readonly Context[], managers: readonly string[], token = '') {
+  const isOfCluster = (login: Context): boolean =>
+    parseToken(login.token ?? '')?.cluster === parseToken(token)?.cluster &&
+    managers.every((address) => login.managers.includes(address));
+  return logins.find((login) => login.tunnel !== undefined && isOfCluster(login))?.tunnel;
+}
+
 /**
  * Returns the managers of a command, and how to reach them. If the login has a tunnel, that is used
  * for the login's managers, even if a flag or a variable has named them or has given another token.
@@ -225,14 +245,8 @@ function loadTunnel(machines: Tunnel): Promise<SshTunnel> {
 export function resolveTarget(flags: ClusterFlags): Target {
   const { managers, credentials } = resolveDirectTarget(flags);
   const login = currentContext();
-  if (login?.tunnel === undefined) return { managers, credentials };
-
-  const { tunnel } = login;
-  // Another cluster may have the same private addresses.
-  const isSameCluster =
-    parseToken(credentials.token ?? '')?.cluster === parseToken(login.token ?? '')?.cluster;
-  if (!isSameCluster || !managers.every((address) => login.managers.includes(address)))
-    return { managers, credentials };
+  const tunnel = findTunnel(login === null ? [] : [login], managers, credentials.token);
+  if (tunnel === undefined) return { managers, credentials };
 
   const redirect = async (address: string) => (await loadTunnel(tunnel)).redirect(address);
   return { managers, credentials: { ...credentials, redirect }, tunnel };

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import {
   type ClientRequest,
   createServer,
@@ -63,10 +64,7 @@ export class DashboardProxy {
   readonly #tokenHeader: string | null;
   /** Returns the TLS options with which a manager's certificate is verified. */
   readonly #trust: Trust;
-  /** Called once connected. Returns a reason if that server must not receive the token. */
-  readonly #checkServer: Credentials['checkServer'];
-  /** Returns the local end of an SSH tunnel to a manager, if the login uses one. */
-  readonly #redirect: Credentials['redirect'];
+  readonly #credentials: Credentials;
   readonly #server: Server;
   /** The credential that a page must send. */
   #credential = randomString(systemRandom, KEY_LENGTH);
@@ -75,9 +73,9 @@ export class DashboardProxy {
   /** Selects the manager that gets the requests. Each failure moves on to the next manager. */
   #managerIndex = 0;
 
-  constructor(managers: readonly string[], { token, checkServer, redirect }: Credentials) {
-    this.#redirect = redirect;
-    this.#checkServer = checkServer;
+  constructor(managers: readonly string[], credentials: Credentials) {
+    const { token, redirect } = credentials;
+    this.#credentials = credentials;
     this.#managers = managers;
     this.#tokenHeader = token === undefined ? null : bearer(token);
     this.#trust = createTrust(token, undefined, redirect);
@@ -89,11 +87,8 @@ export class DashboardProxy {
   }
 
   /** Port 0 takes a free one. Rejects with the error of the socket. */
-  listen(port: number): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.#server.once('error', reject);
-      this.#server.listen(port, '127.0.0.1', resolve);
-    });
+  async listen(port: number): Promise<void> {
+    await once(this.#server.listen(port, '127.0.0.1'), 'listening');
   }
 
   /** Returns a login URL. Use `once` for a process argument, which other users can see. */
@@ -206,7 +201,7 @@ export class DashboardProxy {
     let connection: object;
     try {
       connection = secure ? await this.#trust(target.origin) : {};
-      const redirected = await this.#redirect?.(target.origin);
+      const redirected = await this.#credentials.redirect?.(target.origin);
       if (redirected !== undefined) {
         connection = { ...connection, hostname: redirected.host, port: redirected.port };
         headers['host'] = target.host;
@@ -242,7 +237,7 @@ export class DashboardProxy {
         upstream.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
       );
       const send = (): void => {
-        const refusal = this.#checkServer?.(target.origin) ?? null;
+        const refusal = this.#credentials.checkServer?.(target.origin) ?? null;
         wasSent = refusal === null;
         if (refusal === null) upstream.end(body);
         else upstream.destroy(new Error(refusal));

@@ -3,7 +3,7 @@ import { isatty } from 'node:tty';
 import type { MonotonicTime } from '../../model/time.js';
 import { type Clock, systemClock } from '../../shared/clock.js';
 import { EXIT, formatErrorMessage, toExitCode } from '../../terminal/exit.js';
-import { print, printJson, printStderr } from '../../terminal/output.js';
+import { printStderr } from '../../terminal/output.js';
 
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
 export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
@@ -104,25 +104,14 @@ export async function runService(
   }
 }
 
-/** Reports an event on stdout: a line for people, or a JSON value that begins with `event`. */
-export function announce(
-  json: boolean,
-  event: { readonly event: string } & Record<string, unknown>,
-  line: string,
-): void {
-  if (json) printJson(event);
-  else print(line);
-}
-
 /** How long a stop may take beyond the stop timeouts of the tasks. */
 export const STOP_EXTRA_MS = 15_000;
 
 /**
- * Ends the process if it has not stopped after `limit` milliseconds. If `limit` is a function, it
- * is called again at the deadline, and can extend the wait by returning a higher limit.
+ * Ends the process if it has not stopped after `getLimitMs()` milliseconds. That function is called
+ * again at the deadline, and can extend the wait by returning a higher limit.
  */
-export function stopWithin(limit: number | (() => number), what: string): void {
-  const getLimitMs = typeof limit === 'number' ? () => limit : limit;
+export function stopWithin(getLimitMs: () => number, what: string): void {
   const waitForLimit = (elapsedMs: number): void => {
     const limitMs = getLimitMs();
     setTimeout(() => {

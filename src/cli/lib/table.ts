@@ -95,8 +95,12 @@ function pad(cell: string, width: number, { align }: Column, isLast: boolean): s
   return align === 'right' ? space + text : text + space;
 }
 
+/** A name and its value. A row that does not apply is false, and is left out. */
+export type FieldRow = readonly [name: string, value: string] | false;
+
 /** Formats names and values in two columns. A value can have several lines. */
-export function formatFields(entries: readonly (readonly [string, string])[]): string {
+export function formatFields(rows: readonly FieldRow[]): string {
+  const entries = rows.filter((row) => row !== false);
   const widest = Math.max(...entries.map(([name]) => name.length));
   const indentedNewline = `\n${' '.repeat(widest + 2)}`;
   return entries

@@ -115,21 +115,11 @@ function parseWorkflowFlags(flags: TaskFlags): Pick<TaskRequest, 'dependsOn' | '
 
 /** Returns null if the task is not an array. */
 function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null {
-  const array = parseArrayElements(flags);
-  if (flags.maxParallel === undefined) return array;
-
-  if (array === null)
+  const { array, inputs, matrix, maxParallel } = flags;
+  if (array === undefined && inputs === undefined && matrix === undefined) {
+    if (maxParallel === undefined) return null;
     throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
-  array.maxParallel = parseInteger(flags.maxParallel, '--max-parallel', 1, 2 ** 31 - 1);
-  return array;
-}
-
-function parseArrayElements({
-  array,
-  inputs,
-  matrix,
-}: TaskFlags): NonNullable<TaskRequest['array']> | null {
-  if (array === undefined && inputs === undefined && matrix === undefined) return null;
+  }
 
   const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array ?? '') ?? [];
   if (array !== undefined && from === undefined)
@@ -141,6 +131,9 @@ function parseArrayElements({
     ...(inputs !== undefined && { inputs: parseJson(inputs, '--inputs') as unknown[] }),
     ...(lists && {
       matrix: Object.fromEntries(lists.map(([name, values]) => [name, values.split(',')])),
+    }),
+    ...(maxParallel !== undefined && {
+      maxParallel: parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1),
     }),
   };
 }

@@ -20,19 +20,10 @@ export const TIME_COLUMNS = [
   numberColumn<QueueView>('RUN P50/P95', ({ times }) => formatCell(times?.run)),
 ];
 
-function formatPercentiles(percentiles: Percentiles | null): string {
+export function formatPercentiles(percentiles: Percentiles | null): string {
   if (percentiles === null) return '-';
   const { medianMs, p95Ms } = percentiles;
   return `median ${formatPreciseDuration(medianMs)}, 95th percentile ${formatPreciseDuration(p95Ms)} ${WINDOW}`;
-}
-
-/** The lines for the details of a queue. */
-export function formatQueueTimes({ times }: QueueView): [string, string][] {
-  if (times === undefined) return [];
-  return [
-    ['wait time', formatPercentiles(times.wait)],
-    ['run time', formatPercentiles(times.run)],
-  ];
 }
 
 export const formatSlowest = (tasks: readonly SlowTask[]): string =>

@@ -1,23 +1,9 @@
-/** Formats the CPU and memory of tasks and services. */
-import type { Client } from '../../client/client.js';
 import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { QueryOf } from '../../protocol/http.js';
-import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
+import type { ServiceUsage, TaskUsage } from '../../protocol/schemas/usage.js';
 import { formatCount, formatDuration } from '../../terminal/output.js';
 import { numberColumn } from './table.js';
 
 type Figures = TaskUsage | ServiceUsage;
-
-/**
- * Returns the usage, or null if the request fails. This is for commands that only add the figures
- * to their output.
- */
-export const tryGetUsage = (client: Client, query: QueryOf<'getUsage'>): Promise<Usage | null> =>
-  client.cluster.getUsage(query).catch((error: unknown) => {
-    if (error instanceof QuorateError) return null;
-    throw error;
-  });
 
 /** `0.25/0.5` in cores. Table cells have no spaces, so that awk finds the later columns. */
 function formatCpu(figures: Figures | undefined): string {

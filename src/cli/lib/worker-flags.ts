@@ -89,6 +89,18 @@ export interface Flags extends ServiceFlags {
 /** The flags that an agent has too. */
 export type NodeFlags = Omit<Flags, 'managers'>;
 
+/** The flag as the user has written it: `--max-block`, or QUORATE_MAX_BLOCK for `maxBlock`. */
+const nameOfKey = (flags: NodeFlags, key: keyof NodeFlags): string =>
+  nameOf(flags, `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`);
+
+/** Parses the flag with this key, if the flag was given. */
+const parseFlag = <Key extends keyof NodeFlags, Rest extends unknown[], Value>(
+  flags: NodeFlags & { readonly [Name in Key]?: string },
+  key: Key,
+  parse: (text: string, flag: string, ...rest: Rest) => Value,
+  ...rest: Rest
+): Value | undefined => parseOptional(parse, flags[key], nameOfKey(flags, key), ...rest);
+
 function checkReadable(directory: string, flag: string): string {
   try {
     readdirSync(directory);
@@ -163,42 +175,33 @@ export function parseWorkerFlags(flags: Flags) {
 /** The flags that an agent has too. For `isLocal`, see `parseAllowFlags`. Throws UsageError. */
 export function parseNodeFlags(flags: NodeFlags, { isLocal }: { isLocal: boolean }) {
   const name = (flag: string): string => nameOf(flags, flag);
-  const { maxProcesses, listenMetrics } = flags;
   const { files, slots, ...handlerOptions } = parseHandlerFlags(flags);
   const options = {
     labels: parsePairs(flags.label ?? [], name('--label')),
-    capacity: {
-      ...omitUndefined({
-        cpuMillis: parseOptional(parseCpuMillis, flags.cpu, name('--cpu')),
-        memoryMiB: parseOptional(parseMemoryMiB, flags.memory, name('--memory')),
-        slots,
-      }),
-    },
-    devices: parseDeviceIds(flags.device ?? [], name('--device')),
-    ...omitUndefined({
-      secrets: parseOptional(checkReadable, flags.secrets, name('--secrets')),
-      volumes: flags.volumes,
+    capacity: omitUndefined({
+      cpuMillis: parseFlag(flags, 'cpu', parseCpuMillis),
+      memoryMiB: parseFlag(flags, 'memory', parseMemoryMiB),
+      slots,
     }),
+    devices: parseDeviceIds(flags.device ?? [], name('--device')),
     ...handlerOptions,
     ...parseAllowFlags(flags, isLocal),
     ...omitUndefined({
-      execUser: parseOptional(checkExecUser, flags.execUser, name('--exec-user')),
-      maxProcesses: parseOptional(parseInteger, maxProcesses, name('--max-processes'), 1, 4e6),
+      secrets: parseFlag(flags, 'secrets', checkReadable),
+      volumes: flags.volumes,
+      execUser: parseFlag(flags, 'execUser', checkExecUser),
+      maxProcesses: parseFlag(flags, 'maxProcesses', parseInteger, 1, 4e6),
       allowServiceExec: flags.allowServiceExec,
       prefetch: flags.prefetch,
       dockerHost: flags.dockerHost,
       maxBlock: parseDurationFlag(flags.maxBlock, name('--max-block')),
-      listenMetrics: parseOptional(parseEndpointFlag, listenMetrics, name('--listen-metrics')),
-      advertise: parseOptional(parseHost, flags.advertise, name('--advertise')),
-      bindAddress: parseOptional(parseIp, flags.bindAddress, name('--bind-address')),
-      portRange: parseOptional(parsePortRange, flags.portRange, name('--port-range')),
+      listenMetrics: parseFlag(flags, 'listenMetrics', parseEndpointFlag),
+      advertise: parseFlag(flags, 'advertise', parseHost),
+      bindAddress: parseFlag(flags, 'bindAddress', parseIp),
+      portRange: parseFlag(flags, 'portRange', parsePortRange),
       dataDir: flags.dataDir,
-      imageRetention: parseOptional(
-        parseDurationFlag,
-        flags.imageRetention,
-        name('--image-retention'),
-      ),
-      maxLogSize: parseOptional(parseSizeBytes, flags.maxLogSize, name('--max-log-size')),
+      imageRetention: parseFlag(flags, 'imageRetention', parseDurationFlag),
+      maxLogSize: parseFlag(flags, 'maxLogSize', parseSizeBytes),
       printTaskOutput: flags.printTaskOutput,
       isolation: flags.isolation,
     }),
@@ -211,48 +214,34 @@ export function parseNodeFlags(flags: NodeFlags, { isLocal }: { isLocal: boolean
 }
 
 function parseHandlerFlags(flags: NodeFlags) {
-  const name = (flag: string): string => nameOf(flags, flag);
   const files = (flags.handlers ?? []).map(toHandlersUrl);
-  const { threads, processes, maxTasksPerProcess: maxTasks, python } = flags;
   const options = omitUndefined({
-    threads: parseOptional(parseInteger, threads, name('--threads'), 1, 1000),
-    processes: parseOptional(parseInteger, processes, name('--processes'), 1, 1000),
-    maxTasksPerProcess: parseOptional(
-      parseInteger,
-      maxTasks,
-      name('--max-tasks-per-process'),
-      1,
-      1e9,
-    ),
-    python,
+    threads: parseFlag(flags, 'threads', parseInteger, 1, 1000),
+    processes: parseFlag(flags, 'processes', parseInteger, 1, 1000),
+    maxTasksPerProcess: parseFlag(flags, 'maxTasksPerProcess', parseInteger, 1, 1e9),
+    python: flags.python,
   });
 
   rejectUnusedHandlerFlags(flags, files);
 
-  const slots = parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000);
+  const slots = parseFlag(flags, 'slots', parseInteger, 0, 100_000);
   return { ...options, files, slots };
 }
 
 /** Throws for a flag about threads or processes, if none of the handler files runs in that way. */
 function rejectUnusedHandlerFlags(flags: NodeFlags, files: readonly URL[]): void {
-  const name = (flag: string): string => nameOf(flags, flag);
   if (flags.threads !== undefined) {
-    const flag = name('--threads');
+    const flag = nameOf(flags, '--threads');
     if (files.length === 0)
       throw invalidConfig(`${flag}: only handlers run in threads, so this needs --handlers`);
     if (files.every(runsInProcesses))
       throw invalidConfig(`${flag}: these handlers run in processes, so use --processes`);
   }
 
-  const processFlags = {
-    '--processes': flags.processes,
-    '--max-tasks-per-process': flags.maxTasksPerProcess,
-    '--python': flags.python,
-  };
-  for (const [flag, value] of Object.entries(processFlags)) {
-    if (value !== undefined && !files.some(runsInProcesses))
+  for (const key of ['processes', 'maxTasksPerProcess', 'python'] as const) {
+    if (flags[key] !== undefined && !files.some(runsInProcesses))
       throw invalidConfig(
-        `${name(flag)}: this needs --handlers with a Python file, or with an executable program`,
+        `${nameOfKey(flags, key)}: this needs --handlers with a Python file, or with an executable program`,
       );
   }
 }
@@ -285,14 +274,7 @@ const USER = /^[\w.-]+(:[\w.-]+)?$/;
  * Parses what tasks may do on this worker. `isLocal` means that all managers and clients are on
  * this machine, in which case everything is allowed by default.
  */
-function parseAllowFlags(
-  flags: NodeFlags,
-  isLocal: boolean,
-): {
-  readonly exec: boolean;
-  readonly containers: false | ContainerPolicy;
-  readonly allowPorts: number[] | null;
-} {
+function parseAllowFlags(flags: NodeFlags, isLocal: boolean) {
   const name = (flag: string): string => nameOf(flags, flag);
   // A worker that is itself an instance of a service runs only handlers by default. If it ran other
   // instances, they would be stopped whenever this worker is replaced.
@@ -311,24 +293,18 @@ function parseAllowFlags(
   if (containers) rejectOnWindows(`${name('--allow')} container`, 'containers');
 
   if (!containers) rejectContainerFlags(flags);
-  const policy = containers ? parseContainerPolicy(flags, isLocal) : false;
+  const policy = containers && parseContainerPolicy(flags, isLocal);
 
   const ports = flags.allowPort?.map((port) => parseInteger(port, name('--allow-port'), 1, 1023));
   return { exec, containers: policy, allowPorts: ports ?? (isLocal ? ALLOW_ALL : []) };
 }
 
 function rejectContainerFlags(flags: NodeFlags): void {
-  const containerFlags = {
-    '--allow-mount': flags.allowMount,
-    '--allow-user': flags.allowUser,
-    '--allow-network': flags.allowNetwork,
-    '--allow-ulimit': flags.allowUlimit,
-    '--grant': flags.grant,
-  };
-  for (const [flag, value] of Object.entries(containerFlags)) {
-    if (value !== undefined)
+  const keys = ['allowMount', 'allowUser', 'allowNetwork', 'allowUlimit', 'grant'] as const;
+  for (const key of keys) {
+    if (flags[key] !== undefined)
       throw invalidConfig(
-        `${nameOf(flags, flag)} is for containers: it goes with --allow container`,
+        `${nameOfKey(flags, key)} is for containers: it goes with --allow container`,
       );
   }
 }

@@ -30,6 +30,7 @@ import {
   listNames,
   type Plan,
   planPreparation,
+  refuse,
   type Situation,
   type Step,
 } from '../plan.js';
@@ -178,12 +179,9 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
     ({ facts }) => facts.cluster != null && facts.cluster !== digest,
   );
   if (strangers.length > 0)
-    return {
-      ...EMPTY_PLAN,
-      refusals: [
-        `These workers belong to another cluster than the backup does: ${listNames(strangers)}. Check that you have chosen the right backup. If you have, take these workers out of the file.`,
-      ],
-    };
+    return refuse(
+      `These workers belong to another cluster than the backup does: ${listNames(strangers)}. Check that you have chosen the right backup. If you have, take these workers out of the file.`,
+    );
 
   const [founder, ...managers] = reached.filter(runsManager) as [Reached, ...Reached[]];
   const workers = reached.filter((machine) => !runsManager(machine));

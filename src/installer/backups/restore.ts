@@ -60,7 +60,7 @@ export class Restore {
    * How many tasks in the backup have `maxAttempts: 1`. Set once this run has restored the backup.
    */
   atMostOnce: AtMostOnceCounts | undefined;
-  readonly #options: RestoreOptions;
+  readonly options: RestoreOptions;
   readonly #file: ClusterFile;
   readonly #keys: readonly string[];
   /** The path from --backup if it names a local file. Null if the backup comes from the store. */
@@ -74,7 +74,7 @@ export class Restore {
   /** Throws if the user has not given what every restore needs. */
   constructor(options: RestoreOptions, file: ClusterFile, recoveryKeyFiles: readonly string[]) {
     const { backup } = options;
-    this.#options = options;
+    this.options = options;
     this.#file = file;
     this.#backupFile = backup !== undefined && existsSync(backup) ? backup : null;
 
@@ -101,20 +101,12 @@ export class Restore {
     if (this.usesStore) readStoreCredentials();
   }
 
-  get uncheckedVolumes(): readonly string[] {
-    return this.#options.uncheckedVolumes;
-  }
-
-  get lostNodes(): readonly string[] {
-    return this.#options.lostNodes;
-  }
-
   /**
    * Whether the restored cluster gets the store of the file. A drill of a backup file needs no
    * store.
    */
   get usesStore(): boolean {
-    const isDrillOfFile = this.#options.isDrill && this.#backupFile !== null;
+    const isDrillOfFile = this.options.isDrill && this.#backupFile !== null;
     return this.#file.backups !== null && !isDrillOfFile;
   }
 
@@ -124,7 +116,7 @@ export class Restore {
     if (unfinished === null) return this.#planNewRestore(situation, hosts, folder);
 
     // The backup is already in place, so the ordinary plan does the rest.
-    refuseIfAny(checkContinuation(unfinished, this.#options));
+    refuseIfAny(checkContinuation(unfinished, this.options));
     const isRestoredClusterUp = situation.cluster.kind === 'led' || situation.hasStartedManagers;
     if (!unfinished.isDrill && !isRestoredClusterUp)
       await refuseIfOldClusterIsBack(unfinished, hosts);
@@ -136,7 +128,7 @@ export class Restore {
     hosts: readonly Host[],
     folder: string,
   ): Promise<Plan> {
-    const { isDrill } = this.#options;
+    const { isDrill } = this.options;
     refuseIfAny(checkTarget(situation, isDrill));
 
     this.#source ??= await this.#openSource(folder);
@@ -170,7 +162,7 @@ export class Restore {
 
   #openSource(folder: string): Promise<RestoreSource> {
     if (this.#backupFile !== null) return openFromFile(this.#backupFile, this.#keys);
-    return this.#readStore((store) => fetchFromStore(store, this.#options, this.#keys, folder));
+    return this.#readStore((store) => fetchFromStore(store, this.options, this.#keys, folder));
   }
 
   async #readStore<Result>(read: (store: ObjectStore) => Promise<Result>): Promise<Result> {
@@ -192,7 +184,7 @@ export class Restore {
    */
   async confirm(): Promise<void> {
     if (!this.#mayBeAlive || this.#isConfirmed) return;
-    this.#isConfirmed = await this.#options.confirm('Is the old cluster off for good?');
+    this.#isConfirmed = await this.options.confirm('Is the old cluster off for good?');
     if (!this.#isConfirmed) throw new ExitError(EXIT.failed);
   }
 
@@ -216,7 +208,7 @@ export class Restore {
     await host.stopIfEmpty();
 
     // A drill that gets no secrets has no use for the key, so the key stays on this computer.
-    const needsKey = !record.isDrill || this.#options.withSecrets;
+    const needsKey = !record.isDrill || this.options.withSecrets;
     const { cluster: clusterId, atMostOnce } = await host.restore(
       read(),
       record.isDrill,

@@ -23,6 +23,7 @@ import { sleep, systemClock } from '../../shared/clock.js';
 import { formatTime, print } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import type { ClusterApi } from '../api.js';
+import { ignore } from '../api.js';
 import type { RestoreRecord } from '../facts.js';
 import type { Machine } from '../file.js';
 import { runsWorker } from '../layout.js';
@@ -184,10 +185,10 @@ export class LostVolumes {
 
     const errors: QuorateError[] = [];
     for (const id of withoutVolumes) {
-      try {
-        await this.#api.call('getNode', { params: { id } });
-      } catch (error) {
-        if (!(error instanceof QuorateError) || error.code !== 'nodeNotFound') throw error;
+      const node = await this.#api
+        .call('getNode', { params: { id } })
+        .catch(ignore('nodeNotFound'));
+      if (node === null) {
         const message = `--lost ${id}: the restored cluster has no such node. Look up the name with quorate nodes, and run this command again`;
         errors.push(new QuorateError('nodeNotFound', message));
       }

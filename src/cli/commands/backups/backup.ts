@@ -208,16 +208,11 @@ async function backUpDirectory(
   return bytes;
 }
 
-const countTasks = (
-  { tasks }: BackupHeader,
-  states: readonly (keyof BackupHeader['tasks'])[],
-): number => states.reduce((all, state) => all + tasks[state], 0);
-const countUnfinished = (header: BackupHeader): number =>
-  countTasks(header, ['pending', 'assigned', 'running']);
-const countFinished = (header: BackupHeader): number =>
-  countTasks(header, ['succeeded', 'failed', 'cancelled']);
-const formatTaskCounts = (header: BackupHeader): string =>
-  `${pluralize(countUnfinished(header), 'task')} not finished, ${pluralize(countFinished(header), 'finished one')}`;
+function formatTaskCounts({ tasks }: BackupHeader): string {
+  const unfinished = tasks.pending + tasks.assigned + tasks.running;
+  const finished = tasks.succeeded + tasks.failed + tasks.cancelled;
+  return `${pluralize(unfinished, 'task')} not finished, ${pluralize(finished, 'finished one')}`;
+}
 
 export const formatBackup = (header: BackupHeader, bytes: number): string =>
   [
@@ -229,32 +224,17 @@ export const formatBackup = (header: BackupHeader, bytes: number): string =>
       : []),
   ].join('\n');
 
-const toJson = (
-  file: string,
-  bytes: number,
-  {
-    clusterId,
-    timeline,
-    meta,
-    createdAt,
-    createdBy,
-    version,
-    tasks,
-    tls,
-    cas,
-    secrets,
-  }: BackupHeader,
-): object => ({
+const toJson = (file: string, bytes: number, header: BackupHeader): object => ({
   file,
   bytes,
-  clusterId,
-  timeline,
-  revision: meta.index,
-  createdAt,
-  createdBy,
-  version,
-  tasks,
+  clusterId: header.clusterId,
+  timeline: header.timeline,
+  revision: header.meta.index,
+  createdAt: header.createdAt,
+  createdBy: header.createdBy,
+  version: header.version,
+  tasks: header.tasks,
   /** Whether workers can continue after a restore. Otherwise each must join again. */
-  keepsWorkers: !tls || cas !== null,
-  ...(secrets !== undefined && { keepsSecrets: secrets !== null }),
+  keepsWorkers: !header.tls || header.cas !== null,
+  ...(header.secrets !== undefined && { keepsSecrets: header.secrets !== null }),
 });

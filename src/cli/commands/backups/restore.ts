@@ -30,14 +30,13 @@ import { describeUnset } from '../../../model/secret.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
-import { print, printStderr } from '../../../terminal/output.js';
+import { print, printResult, printStderr } from '../../../terminal/output.js';
 import { LOST_CHANGES_CHECK, listTaskChecks } from '../../../terminal/restore-checks.js';
 import { jsonOption } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { rethrowReadError } from '../../lib/file-error.js';
 import { withFirstCredentials } from '../../lib/first-credentials.js';
 import { refuseFlags } from '../../lib/flag-use.js';
-import { announce } from '../../lib/lifetime.js';
 import { parseId } from '../../lib/parse.js';
 import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
 import { formatBackup } from './backup.js';
@@ -181,7 +180,7 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
     ...credentialLines,
   ];
   const event = { ...toJson(prepared, flags, restored), ...credentials };
-  announce(flags.json === true, event, lines.join('\n'));
+  printResult(flags, event, lines.join('\n'));
 }
 
 async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise<void> {
@@ -201,7 +200,7 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
     LOST_CHANGES_CHECK,
     'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
   ];
-  announce(flags.json === true, toJson(prepared, flags, restored), lines.join('\n'));
+  printResult(flags, toJson(prepared, flags, restored), lines.join('\n'));
 }
 
 /**

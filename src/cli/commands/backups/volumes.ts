@@ -8,7 +8,7 @@ import { describeRestorePlan } from '../../../protocol/volume-text.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
 import { formatBytes, printList, printResult, printStderr } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { type ClusterFlags, collect, createClusterCommand, withClient } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { clusterNowMs } from '../../lib/date.js';
 import { resolveId } from '../../lib/names.js';
@@ -81,7 +81,7 @@ export const restoreCommand = (): Command =>
     .option(
       '--skip-check <volume>',
       "do not check that the service finds this volume's restored dump, as for a cache whose keys have expired (repeatable)",
-      (name: string, names: string[] = []) => [...names, name],
+      collect,
     )
     .option('--yes', 'do not ask for confirmation')
     .action((name: string, flags: RestoreFlags) =>

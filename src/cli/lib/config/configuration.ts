@@ -181,17 +181,13 @@ function readFromEnvironment(
   };
 }
 
-const readFromFile = (
-  path: string,
-  key: string,
-  entry: FileSetting | undefined,
-): RawValue | null =>
-  entry === undefined
-    ? null
-    : {
-        texts: entry.texts,
-        origin: { kind: 'file', name: key, location: `${path}:${entry.line}` },
-      };
+function readFromFile(path: string, key: string, entry: FileSetting | undefined): RawValue | null {
+  if (entry === undefined) return null;
+  return {
+    texts: entry.texts,
+    origin: { kind: 'file', name: key, location: `${path}:${entry.line}` },
+  };
+}
 
 /** Parses the value like commander. */
 function parseValue(option: Option, name: string, texts: readonly string[]): unknown {

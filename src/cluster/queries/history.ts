@@ -8,10 +8,9 @@ import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/his
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { compressedBytes } from '../../model/payload-size.js';
-import { findRemains } from '../state/finished.js';
 import { findRow, headerOf, readEntry, readRow, readRowName } from '../state/history/records.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
-import { listMembers, type Reader, resultView } from './workflows.js';
+import { findTaskOrRemains, listMembers, type Reader, resultView } from './workflows.js';
 
 /**
  * The unfinished workflows of a task's children. Workflows that are older than the task are left
@@ -24,7 +23,7 @@ export const listOpenChildren = ({ histories }: ClusterState, task: Task): TaskE
 
 /** The workflow of these children, or null if it is gone. */
 export function findChildren(reader: Reader, owner: Task, id: TaskId): Task | null {
-  const workflow = reader.state.tasks.get(id) ?? findRemains(reader, id);
+  const workflow = findTaskOrRemains(reader, id);
   return workflow?.own.links?.owner === owner.id ? workflow : null;
 }
 

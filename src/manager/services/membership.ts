@@ -2,7 +2,8 @@
 import { listVolumes } from '../../cluster/commands/manifest/parts.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { ManifestPart } from '../../model/command.js';
-import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { canSee, inScope, type Scope, scopeOf } from '../../model/scope.js';
+import type { Caller } from '../shared/roles.js';
 import type { Change } from './diff.js';
 
 const byId = (a: { readonly id: string }, b: { readonly id: string }) => (a.id < b.id ? -1 : 1);
@@ -26,11 +27,11 @@ export const planScheduleRemovals = (
   { schedules }: ClusterState,
   application: string,
   kept: ReadonlySet<string>,
-  scope: Scope,
+  caller: Caller | null,
 ) =>
   [...(application === '' ? [] : schedules.values())]
     .filter(({ id, task }) => task.options.application === application && !kept.has(id))
-    .filter(({ task }) => canSee(scope, task))
+    .filter(({ task }) => canSee(scopeOf(caller), task))
     .map(({ id }) => ({ type: 'removeSchedule', id }) as const)
     .sort(byId);
 

@@ -12,12 +12,11 @@ import type { NodeId } from '../../model/ids.js';
 import { MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
 import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../model/service.js';
 import { withOptions } from '../../model/spec.js';
-import type { ApplyResult } from '../../protocol/schemas/services.js';
 import type { Replica } from '../replica/replica.js';
 import type { ParsedService } from './definition.js';
 import type { Change } from './diff.js';
 
-type Remarks = Required<Pick<ApplyResult['changes'][number], 'notes' | 'warnings'>>;
+type Remarks = Required<Pick<Change, 'notes' | 'warnings'>>;
 
 const formatNodes = (ids: readonly NodeId[]): string => formatNames('node', ids);
 
@@ -34,28 +33,22 @@ function listPossibleNodes({ state }: Replica, { settings, template }: ParsedSer
 }
 
 /** Names the ports that open on every interface. */
-export function describePorts(replica: Replica, service: ParsedService): Remarks {
-  const {
-    ports,
-    task: { run },
-  } = service.template;
-  const remarks: Remarks = { notes: [], warnings: [] };
+export function describePorts(replica: Replica, service: ParsedService): Remarks['notes'] {
+  const { ports, task } = service.template;
+  const { run } = task;
   const bindAddresses = replica.leadership?.bindAddresses;
   const publishesPorts = ports.length > 0 && run.type === 'container' && run.network !== 'host';
-  if (!bindAddresses || !publishesPorts) return remarks;
+  if (!bindAddresses || !publishesPorts) return [];
 
   const nodeIds = listPossibleNodes(replica, service).filter((id) => bindAddresses.has(id));
   const open = nodeIds.filter((id) => isWildcardAddress(bindAddresses.get(id) ?? ''));
 
-  for (const { name, bind, static: number, protocol } of ports) {
+  return ports.flatMap(({ name, bind, static: number, protocol }) => {
+    if (bind || open.length === 0) return [];
     const port = number ? `port ${name} (${toPortKind(number, protocol)})` : `port ${name}`;
-    if (!bind && open.length > 0)
-      remarks.notes.push({
-        code: 'portPublic',
-        text: `${port} is open on every interface of ${formatNodes(open)}: to limit that, give it bind: advertised or bind: loopback`,
-      });
-  }
-  return remarks;
+    const text = `${port} is open on every interface of ${formatNodes(open)}: to limit that, give it bind: advertised or bind: loopback`;
+    return { code: 'portPublic', text } as const;
+  });
 }
 
 /** Warns if a container that asks for memory may get a node whose engine ignores that limit. */

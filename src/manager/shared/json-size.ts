@@ -73,13 +73,11 @@ export function measureJson(value: unknown, levels: number, measureText = stored
   return size;
 }
 
-const encoder = new TextEncoder();
-
 /** Whether the JSON exceeds `max` bytes. PERF: encodes only if `measureJson` leaves a doubt. */
 export function largerThan(value: unknown, measured: number, max: number): boolean {
   // Only a number can be longer than it was measured: 25 characters in place of 8.
   if (measured * 4 <= max) return false;
-  return encoder.encode(stringifyJson(value)).length > max;
+  return Buffer.byteLength(stringifyJson(value)) > max;
 }
 
 /** Returns the size of a value as stored JSON. Throws `bodyTooLarge` if that exceeds `maxBytes`. */

@@ -154,24 +154,17 @@ export function countOrderedWork(replica: Replica, request: TaskRequest, bytes: 
 }
 
 /** Rejects arrays in ordered groups that are too large for one log entry to create all elements. */
-export const validateOrderedWork = (
-  units: number,
-  field: 'array' | 'tasks',
-): FieldProblem | null =>
-  units > MAX_WORK_PER_BATCH
-    ? {
-        path: [field],
-        reason: `arrays in ordered groups can have ${MAX_WORK_PER_BATCH} elements, each counted once for every ${BYTES_PER_WORK_UNIT} bytes, and this has ${units}: split it, or use maxParallel 1 in place of the group`,
-      }
-    : null;
+export function validateOrderedWork(units: number, field: 'array' | 'tasks'): FieldProblem | null {
+  if (units <= MAX_WORK_PER_BATCH) return null;
+  const reason = `arrays in ordered groups can have ${MAX_WORK_PER_BATCH} elements, each counted once for every ${BYTES_PER_WORK_UNIT} bytes, and this has ${units}: split it, or use maxParallel 1 in place of the group`;
+  return invalid([field], reason);
+}
 
-export const validateIdLength = (id: string): FieldProblem | null =>
-  id.length > MAX_ID_LENGTH
-    ? {
-        path: ['id'],
-        reason: `the task id ${id} would be longer than ${MAX_ID_LENGTH} characters: use a shorter id`,
-      }
-    : null;
+export function validateIdLength(id: string): FieldProblem | null {
+  if (id.length <= MAX_ID_LENGTH) return null;
+  const reason = `the task id ${id} would be longer than ${MAX_ID_LENGTH} characters: use a shorter id`;
+  return invalid(['id'], reason);
+}
 
 /** The inputs of an array's elements: payloads for a handler, or else the texts of variables. */
 function acceptInputs({ run, array }: TaskRequest): SerializedValue[] | undefined {

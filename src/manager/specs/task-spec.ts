@@ -140,11 +140,7 @@ export function validateTask(
 }
 
 /** Returns the request without its payloads, and the payloads' stored and expanded sizes. */
-function splitPayloads(request: TaskRequest): {
-  rest: object;
-  storedBytes: number;
-  plainBytes: number;
-} {
+function splitPayloads(request: TaskRequest) {
   const { run, array } = request;
   if (run.type !== 'handler' || (run.payload == null && array?.payloads === undefined))
     return { rest: request, storedBytes: 0, plainBytes: 0 };

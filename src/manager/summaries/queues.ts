@@ -1,6 +1,5 @@
 import { collectQueueNames, queueView } from '../../cluster/queries/queues.js';
 import type { QueueEntry } from '../../cluster/state/entries.js';
-import { Heap } from '../../cluster/state/heap.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { isFailing, isFull } from '../../model/queue.js';
@@ -55,28 +54,27 @@ function countPendingTasks({ queues, paused }: ClusterState, scope: Scope) {
   return { pending, delayed: delayedByReason, retrying };
 }
 
-/** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
+/** The names of the `limit` most urgent queues of a scope, in order. PERF: sorts all queues. */
 export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTroubled = 0) {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
 
-  const heap = new Heap(isMoreUrgent);
+  const ranked: { name: string; tier: number; weight: number }[] = [];
   let late = 0;
   let troubled = 0;
   for (const name of collectQueueNames(state)) {
     if (!inScope(scope, name)) continue;
     const [tier, weight] = rankQueue(state, name, recorder.describe(state, name, nowMs), nowMs);
-    heap.push({ name, tier, weight });
+    ranked.push({ name, tier, weight });
     if (tier === Tier.late) late++;
     if (tier >= Tier.full) troubled++;
   }
 
-  const total = heap.items.length;
+  ranked.sort((a, b) => b.tier - a.tier || b.weight - a.weight || (a.name < b.name ? -1 : 1));
   // Troubled queues come first, so a longer list is enough to include them.
-  const listedTroubled = Math.min(maxTroubled, troubled);
-  const length = Math.max(Math.min(limit, total), listedTroubled);
-  const first = Array.from({ length }, () => (heap.remove() as Ranked).name);
-  return { first, total, late };
+  const length = Math.max(limit, Math.min(maxTroubled, troubled));
+  const first = ranked.slice(0, length).map(({ name }) => name);
+  return { first, total: ranked.length, late };
 }
 
 /** How urgently a queue needs attention. The tiers from `full` upwards count as *troubled*. */
@@ -97,18 +95,6 @@ const Tier = {
 };
 /** A tier, and a weight within it. Higher ones come first. */
 type Rank = readonly [tier: number, weight: number];
-
-interface Ranked {
-  readonly name: string;
-  readonly tier: number;
-  readonly weight: number;
-}
-
-function isMoreUrgent(a: Ranked, b: Ranked): boolean {
-  if (a.tier !== b.tier) return a.tier > b.tier;
-  if (a.weight !== b.weight) return a.weight > b.weight;
-  return a.name < b.name;
-}
 
 /** The rule of urgency (docs/operations/dashboard.md). */
 function rankQueue(

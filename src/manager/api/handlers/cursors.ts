@@ -18,11 +18,7 @@ export const formatCursor = ({ members }: Replica, position: string | null): str
 export function parseCursor(
   { members }: Replica,
   cursor: string | undefined,
-  createExpiredError: (
-    timeline: string,
-    ours: string,
-    position: string,
-  ) => QuorateError = cursorExpired,
+  createExpiredError = cursorExpired,
 ): string | null {
   if (cursor === undefined) return null;
 
@@ -41,11 +37,18 @@ export function parseCursor(
   throw createExpiredError(text, ours, cursor.slice(text.length + 1));
 }
 
-const cursorExpired = (timeline: string, ours: string): QuorateError =>
+const cursorExpired = (timeline: string, ours: string, _position: string): QuorateError =>
   new QuorateError(
     'cursorExpired',
     `the list was begun in timeline ${timeline} of the cluster, and this is timeline ${ours}: begin again without a cursor`,
   );
+
+/** The name after which a list that is sorted by name continues. It is empty at the start. */
+export function parseNameCursor(replica: Replica, cursor: string | undefined, prefix: string) {
+  const position = parseCursor(replica, cursor) ?? prefix;
+  if (!position.startsWith(prefix)) throw invalidCursor(position);
+  return position.slice(prefix.length);
+}
 
 export const invalidCursor = (cursor: string): QuorateError =>
   fieldError(

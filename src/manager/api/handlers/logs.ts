@@ -12,10 +12,8 @@
  */
 
 import { decodeOutput } from '../../../client/output.js';
-import { findTask } from '../../../cluster/queries/views.js';
 import { taskId } from '../../../model/ids.js';
 import { type AttemptLog, FINISHED, type Task } from '../../../model/model.js';
-import { canSee, scopeOf } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { LogOffset, LogPage } from '../../../protocol/schemas/logs.js';
 import { stoppingError } from '../../replica/errors.js';
@@ -32,7 +30,7 @@ import {
   readChunk,
 } from './log-chunks.js';
 import type { HandlersOptions } from './options.js';
-import { requireTask, untilConsistent } from './reads.js';
+import { findVisibleTask, requireTask, untilConsistent } from './reads.js';
 
 /** Each reader can have 64 KiB in memory. */
 const MAX_READERS = 500;
@@ -132,8 +130,8 @@ async function loadTask(
 ): Promise<Task> {
   if (replica.isStopping) throw stoppingError();
 
-  const local = findTask(replica.state, taskId(id), replica.finished);
-  if (local !== null && canSee(scopeOf(caller), local)) {
+  const local = findVisibleTask(replica, id, caller);
+  if (local !== null) {
     // With `from` at 0, a higher epoch only means that the reader waits for the next attempt.
     const isReaderAhead = from > 0 && epoch > local.status.epoch;
     if (!isReaderAhead && !replica.isReplacing) return local;

@@ -71,7 +71,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
     const entry = await membership.request((configuration) => request(configuration, facts));
     // A removed manager has no role any more, so it is shown as it was.
     const status = action === 'removeManager' ? before : replica.status();
-    return toView(replica, status, parseAddressBook(status.configuration), entry);
+    return toView(replica, status, entry);
   };
 
   const requireManager = (name: string): ManagerEntry => {
@@ -111,9 +111,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
         clusterId: config.clusterId,
         timeline: formatTimeline(timeline),
         open: minVoters === 0,
-        managers: managers.map((entry) =>
-          hideUnfinishedPromotion(toView(replica, status, book(), entry)),
-        ),
+        managers: managers.map((entry) => hideUnfinishedPromotion(toView(replica, status, entry))),
       };
     },
 
@@ -169,7 +167,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
           `leadership could not be handed to ${entry.name}: it is not a voter, cannot be reached, or has not caught up`,
           1000,
         );
-      return { ...toView(replica, replica.status(), book(), entry), role: 'leader' };
+      return { ...toView(replica, replica.status(), entry), role: 'leader' };
     },
 
     okToStopManager: async ({ params }) => {
@@ -186,12 +184,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   });
 }
 
-function toView(
-  replica: Replica,
-  status: RaftStatus,
-  { managers }: AddressBook,
-  entry: ManagerEntry,
-): ManagerView {
+function toView(replica: Replica, status: RaftStatus, entry: ManagerEntry): ManagerView {
   const { id, name, peer, api, labels } = entry;
   return {
     name,
@@ -199,7 +192,7 @@ function toView(
     peer,
     api,
     labels,
-    role: getRole(status, managers, entry),
+    role: getRole(status, entry),
     lag: getLag(status, entry),
     silentMs: Math.round(replica.membership.health.silentMs(id)),
   };
@@ -213,13 +206,13 @@ function getLag(status: RaftStatus, { id }: ManagerEntry): number | null {
 }
 
 function getRole(
-  { id: self, configuration: { voters } }: RaftStatus,
-  managers: readonly ManagerEntry[],
+  { id: self, configuration }: RaftStatus,
   entry: ManagerEntry,
 ): ManagerView['role'] {
+  const { managers } = parseAddressBook(configuration);
   if (!hasJoined(entry)) return 'expected';
   if (managers.some(({ replaces }) => replaces === entry.id)) return 'replaced';
   // A leader that demotes itself leads until the change is complete.
-  if (!voters.includes(entry.id)) return 'learner';
+  if (!configuration.voters.includes(entry.id)) return 'learner';
   return entry.id === self ? 'leader' : 'follower';
 }

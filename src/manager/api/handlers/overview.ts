@@ -7,7 +7,7 @@ import { isPaused } from '../../../cluster/state/queues/paused.js';
 import { getQueueSettings } from '../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { isCrashLooping } from '../../../model/node-crashes.js';
-import { isWithin, type Scope, scopeOf } from '../../../model/scope.js';
+import { isWithin, scopeOf } from '../../../model/scope.js';
 import { parsePortKind } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
@@ -36,8 +36,13 @@ export function overviewHandlers(options: HandlersOptions) {
     const nodes = [...replica.state.nodes.values()].filter((node) =>
       isWithin(scopeOf(node), scope),
     );
+    const queues = summarizeQueues(replica, scope);
     return {
-      ...summarize(options, scope),
+      at: replica.dateMs(),
+      cluster: clusterView(options, scope),
+      finished: replica.recorder.readThroughput(replica.state, scope, '1h', replica.clusterMs()),
+      queues,
+      alerts: computeAlerts(options, { scope, queues }),
       managers,
       nodes: nodeColumns(nodes, replica.clusterMs()),
     };
@@ -66,18 +71,6 @@ export function overviewHandlers(options: HandlersOptions) {
       return overview;
     },
   });
-}
-
-function summarize(options: HandlersOptions, scope: Scope) {
-  const { replica } = options;
-  const { state, recorder } = replica;
-  const summary = {
-    at: replica.dateMs(),
-    cluster: clusterView(options, scope),
-    finished: recorder.readThroughput(state, scope, '1h', replica.clusterMs()),
-    queues: summarizeQueues(replica, scope),
-  };
-  return { ...summary, alerts: computeAlerts(options, { scope, queues: summary.queues }) };
 }
 
 /** Whether the cached overview is outdated. Pausing or configuring a queue must show at once. */

@@ -2,7 +2,7 @@ import type { ResponseOf } from '../../../protocol/http.js';
 import { listScrapeTargets } from '../../members/targets.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { requireLeadership, untilConsistent } from './reads.js';
+import { requireLeadership } from './reads.js';
 
 type Target = ResponseOf<'listTargets'>[number];
 
@@ -11,7 +11,7 @@ export function prometheusHandlers({ replica, config }: HandlersOptions) {
   return implement({
     listTargets: async () => {
       requireLeadership(replica);
-      await untilConsistent(replica, 'linearizable');
+      await replica.read();
       return listScrapeTargets(replica.members.managers, replica.state).map(
         ({ address, component, name, labels }) =>
           toTarget(address, { cluster: config.clusterId, component, name }, labels),

@@ -49,20 +49,6 @@ function* walkFinished(
   }
 }
 
-/** Yields the slices of due tasks, and then the slices of payloads that are no longer needed. */
-function* listSlices(
-  replica: Replica,
-  isDue: (slot: SlotGroup) => boolean,
-  includesPayloads: boolean,
-): Iterable<{ slice: PurgeSlice; taskCount: number }> {
-  const selectTasks = (from: number) => selectPurge(replica.state, replica.finished, from, isDue);
-  for (const slice of walkFinished(replica, selectTasks)) yield { slice, taskCount: slice.slots };
-
-  if (!includesPayloads) return;
-  for (const slice of walkFinished(replica, (from) => selectPayloads(replica, from)))
-    yield { slice, taskCount: 0 };
-}
-
 export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
   const { retryWindowMs } = config.limits;
   return implement({
@@ -82,25 +68,29 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         (body.queue === undefined || queue === body.queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
 
+      const selectTasks = (from: number) =>
+        selectPurge(replica.state, replica.finished, from, isDue);
+      const passes = [selectTasks];
       // A deleted task has no queue to check a scope against, so a scoped caller purges no
       // payloads.
-      const includesPayloads = scopeOf(caller) === EVERYTHING;
+      if (scopeOf(caller) === EVERYTHING) passes.push((from) => selectPayloads(replica, from));
+
       let purged = 0;
       let hasProposed = false;
+      for (const select of passes) {
+        // A slice has all numbers up to `upTo`, plus those in `seqs`. `slots` is their count.
+        for (const { upTo, seqs, slots } of walkFinished(replica, select)) {
+          if (slots === 0) {
+            await replica.work.yield('request');
+            continue;
+          }
 
-      for (const { slice, taskCount } of listSlices(replica, isDue, includesPayloads)) {
-        // The slice has all numbers up to `upTo`, plus those in `seqs`. `slots` is their count.
-        const { upTo, seqs, slots } = slice;
-        if (slots === 0) {
-          await replica.work.yield('request');
-          continue;
+          // Each call deletes at least one slice, because the next call begins at the start again.
+          if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
+          await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
+          hasProposed = true;
+          if (select === selectTasks) purged += slots;
         }
-
-        // Each call deletes at least one slice, because the next call begins at the start again.
-        if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
-        await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
-        hasProposed = true;
-        purged += taskCount;
       }
 
       return { purged, more: false };

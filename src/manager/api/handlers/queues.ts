@@ -4,9 +4,7 @@ import { listQueueNames } from '../../../cluster/queries/queues.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { QUEUE_CHANGES } from '../../../model/options/queue.js';
-import type { QueuePatch } from '../../../model/queue.js';
 import { inScope, scopeOf } from '../../../model/scope.js';
-import type { QueueOptions } from '../../../protocol/schemas/queues.js';
 import { findStarvation } from '../../leadership/queues/starvation.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
@@ -14,7 +12,7 @@ import { requireQueueInScope } from '../../shared/roles.js';
 import { parseOptions } from '../../specs/task-options.js';
 import { rankQueues } from '../../summaries/queues.js';
 import { type ApiHandlers, type CallContext, implement } from '../api.js';
-import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
+import { formatCursor, invalidCursor, parseNameCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from './reads.js';
@@ -33,8 +31,10 @@ export function queueHandlers({ replica }: HandlersOptions) {
 
   const upsert =
     ({ merge }: { merge: boolean }): ApiHandlers['upsertQueue'] =>
-    async ({ params: { id: name }, body }, context) =>
-      change({ type: 'upsertQueue', name, settings: toPatch(replica, body), merge }, context);
+    async ({ params: { id: name }, body }, context) => {
+      const settings = parseOptions(replica, QUEUE_CHANGES, body);
+      return change({ type: 'upsertQueue', name, settings, merge }, context);
+    };
 
   return implement({
     listQueues: async ({ query }, { caller }) => {
@@ -47,9 +47,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
         return { queues: first.map(getView), cursor: null, revision: state.revision };
       }
 
-      const position = parseCursor(replica, cursor) ?? CURSOR_PREFIX;
-      if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
-      const after = position.slice(CURSOR_PREFIX.length);
+      const after = parseNameCursor(replica, cursor, CURSOR_PREFIX);
       const names = listQueueNames(state).filter(
         (name) => name > after && inScope(scopeOf(caller), name),
       );
@@ -98,8 +96,3 @@ const listSlowest = (replica: Replica, name: string) =>
     ...task,
     finishedAt: toWallTime(replica.state.clockSegments, task.finishedAt),
   }));
-
-/** Checks and converts the settings of a request. Throws QuorateError. */
-export function toPatch(replica: Replica, options: QueueOptions): QueuePatch {
-  return parseOptions(replica, QUEUE_CHANGES, options);
-}

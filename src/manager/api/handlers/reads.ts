@@ -36,10 +36,16 @@ export function requireLeadership(replica: Replica): Leadership {
   return replica.leadership;
 }
 
+/** Returns null if the task is missing, or outside the caller's scope. */
+export function findVisibleTask(replica: Replica, id: string, caller: Caller | null): Task | null {
+  const task = findTask(replica.state, toTaskId(id), replica.finished);
+  return task !== null && canSee(scopeOf(caller), task) ? task : null;
+}
+
 /** Returns the task, or throws. A task outside the caller's scope is reported as not found. */
 export function requireTask(replica: Replica, id: string, caller: Caller | null): Task {
-  const task = findTask(replica.state, toTaskId(id), replica.finished);
-  if (task === null || !canSee(scopeOf(caller), task)) throw taskNotFound(id);
+  const task = findVisibleTask(replica, id, caller);
+  if (task === null) throw taskNotFound(id);
   return task;
 }
 

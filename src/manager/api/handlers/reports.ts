@@ -57,7 +57,7 @@ export function splitReport(
         item.result === undefined
           ? NO_RESULT
           : withValue(filterResult(withoutValue(item.result)), item.result, maxValueBytes);
-      const stored = toStoredEnded(item, result, item.ranMs);
+      const stored = toStoredEnded(item, result);
       addToBatches(batches, stored, weighRead(stored.taskId) + measureResult(result));
     }
   }
@@ -112,12 +112,8 @@ function measureRunning({ write, stuck, instance, progress }: StoredRunningItem)
   return measureJson(progress, MAX_JSON_DEPTH + 1);
 }
 
-function toStoredEnded(
-  item: EndedItem,
-  result: AttemptResult,
-  ranMs: number | undefined,
-): ReportItem {
-  const { state, suspend, place } = item;
+function toStoredEnded(item: EndedItem, result: AttemptResult): ReportItem {
+  const { state, suspend, place, ranMs } = item;
   const stored = {
     taskId: toTaskId(item.taskId),
     epoch: toEpoch(item.epoch),
@@ -184,12 +180,8 @@ function withValue(
 ): AttemptResult {
   if (payload === undefined && value === null) return result;
   const measured = measureValue({ payload, value }, maxValueBytes);
-  return measured.code === 'ok'
-    ? { ...result, payload: toStoredValue(measured.payload) }
-    : dropValue(result, measured.reason);
-}
+  if (measured.code === 'ok') return { ...result, payload: toStoredValue(measured.payload) };
 
-const dropValue = (result: AttemptResult, reason: string): AttemptResult => ({
-  ...result,
-  error: result.error ?? `the value of this result was dropped: it ${reason}`,
-});
+  const error = result.error ?? `the value of this result was dropped: it ${measured.reason}`;
+  return { ...result, error };
+}

@@ -19,7 +19,7 @@ import { takePage } from '../../shared/page-size.js';
 import { type Caller, redactFor } from '../../shared/roles.js';
 import { createMountCheck } from '../../specs/mount-writers.js';
 import { implement } from '../api.js';
-import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
+import { formatCursor, parseNameCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, untilConsistent } from './reads.js';
@@ -31,6 +31,7 @@ const UPCOMING_COUNT = 5;
 const UPCOMING_COUNT_IN_LIST = 1;
 /** An upsert is repeated if the schedule was removed meanwhile. */
 const MAX_TRIES = 5;
+const CURSOR_PREFIX = 's:';
 
 export function scheduleHandlers(options: HandlersOptions) {
   const { replica, random } = options;
@@ -52,7 +53,7 @@ export function scheduleHandlers(options: HandlersOptions) {
       const { schedules: all } = replica.state;
       const candidates = query.failing === undefined ? all.values() : all.failing;
       const visible = [...candidates].filter(({ task }) => canSee(scopeOf(caller), task));
-      const afterId = parseScheduleCursor(parseCursor(replica, query.cursor));
+      const afterId = parseNameCursor(replica, query.cursor, CURSOR_PREFIX);
       // One extra schedule shows whether there is another page.
       const found = firstAfter(visible, afterId, limit + 1);
 
@@ -173,23 +174,15 @@ function toView(
   };
 }
 
-const CURSOR_PREFIX = 's:';
-
-function parseScheduleCursor(position: string | null): string | null {
-  if (position === null) return null;
-  if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
-  return position.slice(CURSOR_PREFIX.length);
-}
-
 /** The `count` lowest ids after `after`, sorted. PERF: does not sort all schedules. */
-function firstAfter(all: Iterable<Schedule>, after: string | null, count: number): Schedule[] {
+function firstAfter(all: Iterable<Schedule>, after: string, count: number): Schedule[] {
   const found: Schedule[] = [];
   const keepLowest = (): void => {
     found.sort((a, b) => (a.id < b.id ? -1 : 1)).splice(count);
   };
 
   for (const schedule of all) {
-    if (after !== null && schedule.id <= after) continue;
+    if (schedule.id <= after) continue;
     found.push(schedule);
     if (found.length >= 2 * count + 100) keepLowest();
   }

@@ -11,7 +11,6 @@ import type { Outcome } from '../../../model/command.js';
 import { taskId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { SubmitRequest, SubmitResult } from '../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../replica/replica.js';
 import { ExpansionBudget } from '../../shared/page-size.js';
 import type { Caller } from '../../shared/roles.js';
 import { untilExpanded } from '../../specs/links.js';
@@ -47,50 +46,9 @@ interface SentBatch {
 
 const createBatch = (): Batch => ({ commands: [], positions: [], bytes: 0 });
 
-/** Collects commands in the current batch, until that batch is sent. */
-class Batcher {
-  readonly sent: SentBatch[] = [];
-  readonly #replica: Replica;
-  #current = createBatch();
-  /** The rejected promise of a failed batch with groups, or null while there is none. */
-  #failure: Promise<Outcome[]> | null = null;
-
-  constructor(replica: Replica) {
-    this.#replica = replica;
-  }
-
-  get isEmpty(): boolean {
-    return this.#current.commands.length === 0;
-  }
-
-  hasRoomFor(weight: number): boolean {
-    if (this.isEmpty) return true;
-    const { commands, bytes } = this.#current;
-    return commands.length < MAX_BATCH_COMMANDS && bytes + weight <= MAX_BATCH_BYTES;
-  }
-
-  add(position: number, command: Submit, weight: number): void {
-    this.#current.positions.push(position);
-    this.#current.commands.push(command);
-    this.#current.bytes += weight + COMMAND_OVERHEAD;
-  }
-
-  send(): SentBatch {
-    const batch = this.#current;
-    const outcomes = this.#failure ?? this.#replica.propose(batch.commands, batch.bytes);
-    // The outcomes are awaited only later, and a failure must not count as unhandled until then.
-    outcomes.catch(() => undefined);
-
-    const sent = { batch, outcomes };
-    this.sent.push(sent);
-    this.#current = createBatch();
-    return sent;
-  }
-
-  /** Later batches will not be proposed, and will get this rejected promise as their outcome. */
-  failLaterBatches(failure: Promise<Outcome[]>): void {
-    this.#failure = failure;
-  }
+function hasRoomFor({ commands, bytes }: Batch, weight: number): boolean {
+  if (commands.length === 0) return true;
+  return commands.length < MAX_BATCH_COMMANDS && bytes + weight <= MAX_BATCH_BYTES;
 }
 
 /**
@@ -104,9 +62,20 @@ export async function submitMany(
 ): Promise<SubmitResult[]> {
   const { replica } = deps;
   const results: SubmitResult[] = new Array(requests.length);
-  const batcher = new Batcher(replica);
+  const sentBatches: SentBatch[] = [];
+  /** The outcome of a failed batch with groups. Later batches get it too, and are not proposed. */
+  let failure: Promise<Outcome[]> | null = null;
+
+  const send = (batch: Batch): Promise<Outcome[]> => {
+    const outcomes = failure ?? replica.propose(batch.commands, batch.bytes);
+    // The outcomes are awaited only later, and a failure must not count as unhandled until then.
+    outcomes.catch(() => undefined);
+    sentBatches.push({ batch, outcomes });
+    return outcomes;
+  };
 
   // First, validate the tasks and propose them in batches.
+  let batch = createBatch();
   for (let position = 0; position < requests.length; position += 1) {
     const request = requests[position] as SubmitRequest;
     const id = resolveId(deps, request);
@@ -118,23 +87,29 @@ export async function submitMany(
 
     const task = toTaskSpec(replica, request, id, caller);
     const weight = weighTask(task, bytesOrRejection);
-    if (!batcher.hasRoomFor(weight)) {
-      const { batch, outcomes } = batcher.send();
+    if (!hasRoomFor(batch, weight)) {
+      const outcomes = send(batch);
       const hasGroups = batch.positions.some((index) => requests[index]?.group);
-      if (hasGroups) await outcomes.catch(() => batcher.failLaterBatches(outcomes));
+      if (hasGroups)
+        await outcomes.catch(() => {
+          failure = outcomes;
+        });
       await replica.work.resume('submit');
+      batch = createBatch();
     }
 
-    batcher.add(position, toCommand(task, request.callerId), weight);
+    batch.positions.push(position);
+    batch.commands.push(toCommand(task, request.callerId));
+    batch.bytes += weight + COMMAND_OVERHEAD;
     results[position] = toBlankResult(id);
   }
-  if (!batcher.isEmpty) batcher.send();
+  if (batch.commands.length > 0) void send(batch);
 
   // Then replace each blank result with the outcome of its command. Resolving a conflict compares
   // two inputs, and the budget limits how much one request may decode for that.
   const budget = new ExpansionBudget();
   let failedTasks = 0;
-  for (const sent of batcher.sent) {
+  for (const sent of sentBatches) {
     const { commands, positions } = sent.batch;
     try {
       const outcomes = await sent.outcomes;

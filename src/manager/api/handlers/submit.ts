@@ -11,11 +11,10 @@
 
 import { isCreator } from '../../../cluster/commands/creators.js';
 import { isBeingCancelled } from '../../../cluster/queries/cancellation.js';
-import { findTask, resultView } from '../../../cluster/queries/views.js';
+import { resultView } from '../../../cluster/queries/views.js';
 import type { CommandOf, Rejection as CommandRejection, Outcome } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { FINISHED, type FullSpec, NO_RESULT } from '../../../model/model.js';
-import { canSee, scopeOf } from '../../../model/scope.js';
 import { countTasks } from '../../../model/workflow.js';
 import { type ErrorCode, fromProblem, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitRequest, SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
@@ -31,6 +30,7 @@ import {
 } from '../../specs/task-spec.js';
 import type { CallContext } from '../api.js';
 import { requireSuccess, resolveConflict } from './outcomes.js';
+import { findVisibleTask } from './reads.js';
 import { describeRejection, type Proposal } from './rejections.js';
 
 /** The bytes that a command needs in addition to its task. */
@@ -126,8 +126,8 @@ export async function awaitResults(
   let bytes = 0;
   for (const submitted of results) {
     if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
-    const task = findTask(replica.state, taskId(submitted.id), replica.finished);
-    if (task === null || !canSee(scopeOf(call.caller), task)) continue;
+    const task = findVisibleTask(replica, submitted.id, call.caller);
+    if (task === null) continue;
 
     submitted.state = task.status.state;
     if (!FINISHED.has(task.status.state)) continue;

@@ -3,7 +3,6 @@ import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import { getSelectedKind } from '../../../model/kind.js';
 import type { Scope } from '../../../model/scope.js';
 import { isCondition } from '../../../model/task-condition.js';
-import type { WallTime } from '../../../model/time.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from '../../specs/task-options.js';
@@ -29,14 +28,8 @@ export function taskFilter(
     label: label === undefined ? null : parseLabel(label),
     undo: query.undo ?? null,
     atMostOnce: query.atMostOnce ?? null,
-    sinceMs:
-      since === undefined
-        ? ANY_TASK.sinceMs
-        : toClusterTime(clockSegments, parseDate(since, 'since')),
-    untilMs:
-      until === undefined
-        ? ANY_TASK.untilMs
-        : toClusterTime(clockSegments, parseDate(until, 'until')),
+    sinceMs: since === undefined ? ANY_TASK.sinceMs : parseTime(clockSegments, since, 'since'),
+    untilMs: until === undefined ? ANY_TASK.untilMs : parseTime(clockSegments, until, 'until'),
     text: text ?? null,
   };
 }
@@ -72,8 +65,8 @@ function parseLabel(text: string): TaskQuery['label'] {
   return { name: text.slice(0, index), value: text.slice(index + 1) };
 }
 
-/** Numbers in a query arrive as text. */
-function parseDate(value: number | string, name: string): WallTime {
+/** Converts a date into cluster time. Numbers in a query arrive as text. */
+function parseTime(clockSegments: readonly ClockSegment[], value: number | string, name: string) {
   const time = timeMs(typeof value === 'string' && /^\d+$/.test(value) ? Number(value) : value);
   if (Number.isNaN(time))
     throw fieldError(
@@ -81,5 +74,5 @@ function parseDate(value: number | string, name: string): WallTime {
       `${JSON.stringify(value)} is not valid: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`,
       'query',
     );
-  return time;
+  return toClusterTime(clockSegments, time);
 }

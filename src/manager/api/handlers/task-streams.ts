@@ -7,7 +7,6 @@
  */
 
 import { getStreamEnd, readSegments, type StreamOffset } from '../../../cluster/queries/stream.js';
-import { taskView } from '../../../cluster/queries/views.js';
 import { headerOf } from '../../../cluster/state/history/records.js';
 import { FINISHED, type Task } from '../../../model/model.js';
 import { isReset, type Segment } from '../../../model/stream.js';
@@ -19,7 +18,7 @@ import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { getClusterRef, requireTask } from './reads.js';
-import { toTaskView } from './task-view.js';
+import { readTaskView } from './task-view.js';
 
 /** A page ends with the part that reaches this size. */
 const MAX_PAGE_BYTES = 256 << 10;
@@ -73,9 +72,7 @@ export function readStreamPage(
     hasMore,
   };
   if (hasMore || !FINISHED.has(task.status.state)) return page;
-
-  const snapshot = taskView(replica.readTexts(task), replica.readPayload);
-  return { ...page, task: toTaskView(replica, caller, snapshot) };
+  return { ...page, task: readTaskView(replica, caller, task) };
 }
 
 const toItem = (segment: Segment): StreamPage['items'][number] => ({

@@ -5,7 +5,7 @@
 
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { findRetryCause } from '../../../cluster/queries/retrying.js';
-import { findTask, type TaskSnapshot } from '../../../cluster/queries/views.js';
+import { findTask, type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import { isRetrying } from '../../../cluster/state/queues/retrying.js';
 import { toWallTime } from '../../../model/dates.js';
 import { summarizeError } from '../../../model/error-text.js';
@@ -76,6 +76,10 @@ export function toTaskView(
   if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;
   return view;
 }
+
+/** Like `toTaskView`, for a task whose texts and payloads have yet to be read. */
+export const readTaskView = (replica: Replica, caller: Caller | null, task: Task): TaskView =>
+  toTaskView(replica, caller, taskView(replica.readTexts(task), replica.readPayload));
 
 /** Whether the task is finished, or has progress after the revision `progressAfter`. */
 export const endsWait = ({ status }: Task, progressAfter: number | undefined): boolean =>

@@ -2,17 +2,16 @@
 
 import { listUnusedSignals } from '../../../cluster/queries/history.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
-import { taskView } from '../../../cluster/queries/views.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import type { Call } from '../../../model/call.js';
 import type { Command } from '../../../model/command.js';
-import { getCorrectedMs, toOptionTime, toWallTime } from '../../../model/dates.js';
+import { getCorrectedMs, toOptionTime } from '../../../model/dates.js';
 import { MAX_HISTORY_BYTES } from '../../../model/history.js';
 import { taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { canSee, inScope, scopeOf } from '../../../model/scope.js';
-import type { ClusterTime, WallTime } from '../../../model/time.js';
+import type { WallTime } from '../../../model/time.js';
 import { getCause } from '../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
@@ -22,6 +21,7 @@ import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
 import { TaskIds } from '../../specs/task-ids.js';
 import { requireDuration, timeMs } from '../../specs/task-options.js';
+import { toDate } from '../../summaries/services.js';
 import { type CallContext, implement } from '../api.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
@@ -32,7 +32,7 @@ import { findRecordedCall, identifyCall } from './repeats.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
 import { taskFilter } from './task-filter.js';
-import { createWaitTest, endsWait, toTaskView } from './task-view.js';
+import { createWaitTest, endsWait, readTaskView, toTaskView } from './task-view.js';
 import { listOrRetryDependents } from './workflows/cascades.js';
 
 const MAX_CHECKPOINT_ROWS = 1000;
@@ -51,14 +51,8 @@ export const taskHandlers = (options: HandlersOptions) => ({
   ...stepHandlers(options),
 });
 
-const toDate = ({ state }: Replica, time: ClusterTime): WallTime =>
-  toWallTime(state.clockSegments, time);
-
-const toView = (replica: Replica, caller: CallContext['caller'], task: Task): TaskView =>
-  toTaskView(replica, caller, taskView(replica.readTexts(task), replica.readPayload));
-
 const getView = (replica: Replica, caller: CallContext['caller'], id: string): TaskView =>
-  toView(replica, caller, requireTask(replica, id, caller));
+  readTaskView(replica, caller, requireTask(replica, id, caller));
 
 function submitHandlers({ replica, config, clock, random }: HandlersOptions) {
   const submitDeps = {
@@ -130,7 +124,7 @@ function readHandlers({ replica, clock }: HandlersOptions) {
       const waitMs = requireDuration('wait', query.wait);
       const { progressAfter } = query;
       if (waitMs === 0 || endsWait(task, progressAfter))
-        return toView(replica, context.caller, task);
+        return readTaskView(replica, context.caller, task);
 
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)

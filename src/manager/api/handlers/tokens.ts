@@ -18,7 +18,6 @@ import { implement } from '../api.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
-import { untilConsistent } from './reads.js';
 
 export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
   const getIssuer = () => ({
@@ -34,7 +33,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
     }),
 
     listTokens: async () => {
-      await untilConsistent(replica, undefined);
+      await replica.read();
 
       const { state } = replica;
       const views = new Map<string, TokenView & { reservedNodes: string[] }>();
@@ -165,25 +164,11 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
   });
 }
 
-const toView = ({
-  id,
-  name,
-  role,
-  createdAt,
-  expiresAt,
-  labels,
-  queues,
-  hosts,
-}: JoinToken): TokenView => ({
-  id,
-  name,
-  role,
-  createdAt,
-  expiresAt,
-  ...(labels === undefined ? {} : { labels }),
-  ...(queues && { queues }),
-  ...(hosts && { hosts }),
-});
+function toView(token: JoinToken): TokenView {
+  const { id, name, role, createdAt, expiresAt, labels, queues, hosts } = token;
+  const limits = { ...(labels && { labels }), ...(queues && { queues }), ...(hosts && { hosts }) };
+  return { id, name, role, createdAt, expiresAt, ...limits };
+}
 
 const LOGIN_TTL_MS = 86_400_000;
 

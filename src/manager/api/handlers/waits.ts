@@ -5,7 +5,7 @@
  * so that it does not delay small results. A ready wait is returned until the client removes it.
  */
 
-import { findTask, taskView } from '../../../cluster/queries/views.js';
+import { findTask } from '../../../cluster/queries/views.js';
 import { isId, taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import { canSee, scopeOf } from '../../../model/scope.js';
@@ -21,7 +21,7 @@ import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireLeadership } from './reads.js';
 import { hasStreamPage, readStreamPage } from './task-streams.js';
-import { endsWait, toTaskView } from './task-view.js';
+import { endsWait, readTaskView } from './task-view.js';
 
 /**
  * A page has two parts: the small results, and then the large results. Each part ends when it
@@ -67,16 +67,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
 
     if (streamCursor !== undefined)
       return { key, stream: readStreamPage(replica, task, streamCursor, caller) };
-
-    const snapshot = taskView(replica.readTexts(task), replica.readPayload);
-    return { key, task: toTaskView(replica, caller, snapshot) };
-  }
-
-  function chooseAction(request: WaitRequest, task: Task | null, list: 'due' | 'large') {
-    // A missing task is answered at once, with an error.
-    if (task === null) return 'answer';
-    if (!isReady(request, task)) return 'keepWaiting';
-    return list === 'due' && isLarge(task) ? 'deferAsLarge' : 'answer';
+    return { key, task: readTaskView(replica, caller, task) };
   }
 
   /**
@@ -91,11 +82,11 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     for (const wait of set[list]) {
       const { request } = wait;
       const task = findVisibleTask(request, context);
-      const action = chooseAction(request, task, list);
-      if (action === 'keepWaiting') {
+      // A missing task is answered at once, with an error.
+      if (task !== null && !isReady(request, task)) {
         // The wait stays in the set, and becomes due again when its task changes.
         set[list].delete(wait);
-      } else if (action === 'deferAsLarge') {
+      } else if (task !== null && list === 'due' && isLarge(task)) {
         set.due.delete(wait);
         set.large.add(wait);
       } else {

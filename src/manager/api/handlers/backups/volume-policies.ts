@@ -26,19 +26,16 @@ import {
   hasOptedOut,
   isUndeclared,
 } from '../../../../model/backups/volumes.js';
-import type { CommandOf, ManifestPart } from '../../../../model/command.js';
-import { allows } from '../../../../model/permissions.js';
+import type { ManifestPart } from '../../../../model/command.js';
 import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
-import { diff } from '../../../services/diff.js';
+import type { Manifest } from '../../../../protocol/schemas/services.js';
+import { type Change, diff } from '../../../services/diff.js';
 import type { FileNames } from '../../../services/names.js';
-import { type Caller, permissionDenied } from '../../../shared/roles.js';
+import { type Caller, requireRole } from '../../../shared/roles.js';
 import { checkDumpCommands } from './dump-commands.js';
 import { parsePolicy, toFileFields } from './parse-policy.js';
-
-type Change = ApplyResult['changes'][number];
 
 /** The file that is being applied. */
 interface AppliedFile {
@@ -65,55 +62,48 @@ interface Decision {
   readonly writer: string | undefined;
 }
 
-/** The backups that a file declares, compared with the backups that the cluster knows. */
-export class VolumePolicies {
-  /** The policies that the file changes. */
-  readonly updates: NonNullable<CommandOf<'applyManifest'>['backups']>;
-  readonly #state: ClusterState;
-  readonly #decisions: readonly Decision[];
+/**
+ * Compares the backups that a file declares with the backups that the cluster knows. `updates` are
+ * the policies that the file changes. Throws a QuorateError that points to the field which is wrong.
+ */
+export function planVolumePolicies(
+  state: ClusterState,
+  manifest: Manifest,
+  parts: readonly ManifestPart[],
+  names: FileNames,
+  caller: Caller | null,
+) {
+  const mounted = new Set(parts.flatMap(listVolumes));
+  const file = { manifest, parts, names, mounted, writers: groupWritersByVolume(parts) };
 
-  /** Throws a QuorateError that points to the field which is wrong. */
-  constructor(
-    state: ClusterState,
-    manifest: Manifest,
-    parts: readonly ManifestPart[],
-    names: FileNames,
-    caller: Caller | null,
-  ) {
-    const mounted = new Set(parts.flatMap(listVolumes));
-    const file = { manifest, parts, names, mounted, writers: groupWritersByVolume(parts) };
-
-    this.#state = state;
-    this.#decisions = decidePolicies(state, file, isAdmin(caller));
-    this.updates = this.#decisions
-      .filter(({ name, policy }) => !isSame(policy, getStoredPolicy(state, name)))
-      .map(({ name, policy }) => {
-        const commands = getDumpCommands(policy);
-        const hasNewCommands = !isSame(commands, getDumpCommands(getStoredPolicy(state, name)));
-        const tokenId = hasNewCommands && { tokenId: caller?.token ?? '' };
-        return { name, policy, ...tokenId, ...toKeepsOld(caller) };
-      });
-
-    const lacksRole = caller !== null && !allows(caller.role, 'execute');
-    if (this.updates.length > 0 && lacksRole) throw permissionDenied(caller, 'execute');
-  }
+  const decisions = decidePolicies(state, file, isAdmin(caller));
+  const updates = decisions
+    .filter(({ name, policy }) => !isSame(policy, getStoredPolicy(state, name)))
+    .map(({ name, policy }) => {
+      const commands = getDumpCommands(policy);
+      const hasNewCommands = !isSame(commands, getDumpCommands(getStoredPolicy(state, name)));
+      const tokenId = hasNewCommands && { tokenId: caller?.token ?? '' };
+      return { name, policy, ...tokenId, ...toKeepsOld(caller) };
+    });
+  if (updates.length > 0) requireRole(caller, 'execute');
 
   /** Returns the file's other changes together with the changed policies, warnings and notes. */
-  describe(otherChanges: readonly Change[]): Change[] {
+  function describe(otherChanges: readonly Change[]): Change[] {
     const changes = [...otherChanges];
 
-    for (const { name, policy } of this.updates) {
-      const stored = getStoredPolicy(this.#state, name);
-      const changedFields = diff(toFileFields(stored), toFileFields(policy));
+    for (const { name, policy } of updates) {
+      const changedFields = diff(toFileFields(getStoredPolicy(state, name)), toFileFields(policy));
       amendChange(changes, 'volume', name, ({ action, fields }) => ({
         action: action === 'create' ? 'create' : 'update',
         fields: [...fields, ...changedFields],
       }));
     }
 
-    for (const decision of this.#decisions) addAdvice(changes, this.#state, decision);
+    for (const decision of decisions) addAdvice(changes, state, decision);
     return changes;
   }
+
+  return { updates, describe };
 }
 
 const getStoredPolicy = (state: ClusterState, name: string): DeclaredPolicy =>

@@ -74,7 +74,9 @@ export function volumeTaskHandlers(options: HandlersOptions) {
       const isCurrentTask = record?.taskId === task.id || record?.test?.taskId === task.id;
       if (record === undefined || !isCurrentTask)
         throw conflict(`task ${task.id} no longer backs up or restores a volume`);
-      return takeStep(new VolumeAttempt(options, task, record), body.step);
+
+      const test = record.test?.taskId === task.id ? record.test : null;
+      return takeStep({ options, task, epoch: task.status.epoch, record, test }, body.step);
     },
   });
 }
@@ -84,32 +86,30 @@ async function takeStep(attempt: VolumeAttempt, step: VolumeStep): Promise<objec
   if (attempt.test !== null && !onlyReads)
     throw conflict(`task ${attempt.task.id} is only a test, and may change nothing`);
 
-  const backup = new BackupSteps(attempt);
-  const restore = new RestoreSteps(attempt);
   switch (step.type) {
     case 'beginBackup':
-      return backup.beginBackup();
+      return beginBackup(attempt);
     case 'signPart':
-      return backup.signPart(step);
+      return signPart(attempt, step);
     case 'abortBackup':
-      return backup.abortBackup();
+      return abortBackup(attempt);
     case 'finishBackup':
-      return backup.finishBackup(step);
+      return finishBackup(attempt, step);
     case 'beginRestore':
-      return restore.beginRestore();
+      return beginRestore(attempt);
     case 'signDownload':
-      return restore.signDownload(step);
+      return signDownload(attempt, step);
     case 'stopUsers':
-      return restore.stopUsers();
+      return stopUsers(attempt);
     case 'finishRestore':
-      return restore.advance('done');
+      return advance(attempt, 'done');
     default:
       return unreachable(step);
   }
 }
 
 /** The attempt that is taking a step, with what both backups and restores need. */
-class VolumeAttempt {
+interface VolumeAttempt {
   readonly options: HandlersOptions;
   readonly task: TaskEntry;
   /**
@@ -118,294 +118,263 @@ class VolumeAttempt {
   readonly epoch: TaskEntry['status']['epoch'];
   /** The record of the volume after which the task is named. */
   readonly record: VolumeBackups;
-
-  constructor(options: HandlersOptions, task: TaskEntry, record: VolumeBackups) {
-    this.options = options;
-    this.task = task;
-    this.epoch = task.status.epoch;
-    this.record = record;
-  }
-
   /** Null unless the task is the test of a restore. */
-  get test(): NonNullable<VolumeBackups['test']> | null {
-    const { test } = this.record;
-    return test?.taskId === this.task.id ? test : null;
-  }
-
-  async propose(command: Command): Promise<void> {
-    const { replica } = this.options;
-    const [outcome] = await replica.propose([command], 2 * COMMAND_BYTES, 'worker');
-    requireSuccess(outcome, { replica, command, caller: null });
-  }
-
-  async withStore<Result>(work: (store: ObjectStore) => Promise<Result>): Promise<Result> {
-    const store = await openClusterStore(this.options.replica.state, {}, this.options.openStore);
-    return work(store).finally(() => store.close());
-  }
+  readonly test: NonNullable<VolumeBackups['test']> | null;
 }
 
-class BackupSteps {
-  readonly #attempt: VolumeAttempt;
-
-  constructor(attempt: VolumeAttempt) {
-    this.#attempt = attempt;
-  }
-
-  /** The backup's name is derived from the attempt, so a worker cannot choose what it writes to. */
-  #getBackup(): { readonly name: BackupName; readonly policy: BackupPolicy } {
-    const { replica } = this.#attempt.options;
-    const { state, config, members } = replica;
-    const { policy, restore } = this.#attempt.record;
-    const volume = state.volumes.byName.get(this.#attempt.record.name);
-    if (!policy || restore !== null || volume === undefined)
-      throw conflict(`volume ${this.#attempt.record.name} is not to be backed up any more`);
-
-    const { assignedAt } = must(
-      this.#attempt.task.status.attempts.at(-1),
-      'a running task has an attempt',
-    );
-    const timeline = formatTimeline(members.book.timeline);
-    const source = {
-      clusterId: config.clusterId,
-      timeline,
-      volume: { name: volume.name, id: volume.id },
-    };
-
-    const createdAt = toWallTime(state.clockSegments, assignedAt);
-    const name = createBackupName(
-      source,
-      this.#attempt.task.submitted.revision,
-      createdAt,
-      this.#attempt.epoch.toString(36),
-    );
-    return { name, policy };
-  }
-
-  beginBackup(): StepResults['beginBackup'] {
-    const { state } = this.#attempt.options.replica;
-    const { name, policy } = this.#getBackup();
-    const { isLive, commands, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy;
-    const volume = this.#attempt.record.name;
-
-    // Another file may have added a writer after the backup was declared.
-    const toleratesWriters = isLive || commands !== null;
-    if (!toleratesWriters && listWritingServices(state, volume).length > 0)
-      throw conflict(
-        `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
-      );
-
-    requireStore(state);
-    const { recoveryKey } = state.access;
-    if (recoveryKey === null)
-      throw conflict('the cluster has no recovery key: create a key with quorate backup key');
-
-    const service = commands && state.services.byId.get(commands.service);
-    return {
-      backupId: name.id,
-      recipient: toRecipient(recoveryKey),
-      isLive,
-      commands,
-      idleTimeoutMs,
-      ...(service && { rollout: { version: service.version, isUnderWay: isRollingOut(service) } }),
-    };
-  }
-
-  signPart({ uploadId: given, number, md5 }: StepOf<'signPart'>): Promise<StepResults['signPart']> {
-    const { name } = this.#getBackup();
-    if (this.#attempt.record.last?.id === name.id)
-      throw conflict(`the backup ${name.id} is complete already`);
-    return this.#attempt.withStore(async (store) => {
-      const uploadId = given ?? (await beginUpload(store, name));
-      return { uploadId, url: await store.signPart(toKey(name, 'age'), uploadId, number, md5) };
-    });
-  }
-
-  async abortBackup(): Promise<object> {
-    const { name } = this.#getBackup();
-    await this.#attempt.withStore(async (store) => {
-      await store.abortUploads(toKey(name, 'age'));
-      await store.delete(toKey(name, 'upload'));
-    });
-    return {};
-  }
-
-  #toManifest(
-    name: BackupName,
-    { commands }: BackupPolicy,
-    { content, recipient, sha256, bytes, plainBytes }: StepOf<'finishBackup'>,
-  ): BackupManifest {
-    return {
-      format: 1,
-      ...name,
-      content,
-      recipient,
-      sha256,
-      bytes,
-      plainBytes,
-      ...(commands && { fingerprints: toFingerprints(commands) }),
-      createdBy: this.#attempt.task.status.nodeId ?? '',
-      version: this.#attempt.options.version,
-    };
-  }
-
-  #toLastBackup(manifest: BackupManifest, store: string): LastBackup {
-    const { state } = this.#attempt.options.replica;
-    const { id, createdAt, bytes, source, recipient } = manifest;
-    const hasCurrentKey = recipient === toRecipient(state.access.recoveryKey ?? '');
-    const collapse = findLastingCollapse(manifest);
-
-    return {
-      id,
-      createdAt,
-      bytes,
-      volumeId: source.volume?.id ?? '',
-      store,
-      ...(!hasCurrentKey && { needsOldKey: true }),
-      ...(collapse && { collapse }),
-    };
-  }
-
-  async finishBackup(step: StepOf<'finishBackup'>): Promise<object> {
-    const { replica, logger } = this.#attempt.options;
-    const { name, policy } = this.#getBackup();
-    // The worker is repeating a step that has already succeeded.
-    if (this.#attempt.record.last?.id === name.id) return {};
-    const settings = requireStore(replica.state);
-
-    const draft = this.#toManifest(name, policy, step);
-    const manifest = await this.#attempt.withStore(async (store) => {
-      await store.completeUpload(toKey(name, 'age'), step.uploadId, step.etags, step.bytes);
-      // A collapse names an earlier backup with over ten times as much data. Data may have been
-      // lost since, so that backup is kept for longer.
-      const collapses = await listCollapses(store, draft, policy.mayShrink === true);
-      const complete = { ...draft, collapses };
-      await writeManifest(store, complete);
-      return complete;
-    });
-
-    await this.#attempt.propose({
-      type: 'recordVolumeBackup',
-      id: this.#attempt.record.name,
-      epoch: this.#attempt.epoch,
-      last: this.#toLastBackup(manifest, formatStore(settings)),
-    });
-
-    const keep = { ...settings.keep, ...policy.keep };
-    const keepsOld = replica.clusterMs() < (this.#attempt.record.keepsOldUntil ?? 0);
-    // The backup has succeeded whatever happens here, and the next backup will try again.
-    this.#attempt
-      .withStore((store) => prune(store, manifest, keep, { keepsOld }))
-      .catch((error: Error) =>
-        logger.log(
-          'warn',
-          `the expired backups of volume ${this.#attempt.record.name} were not deleted: ${error.message}`,
-        ),
-      );
-    return {};
-  }
+async function propose({ options: { replica } }: VolumeAttempt, command: Command): Promise<void> {
+  const [outcome] = await replica.propose([command], 2 * COMMAND_BYTES, 'worker');
+  requireSuccess(outcome, { replica, command, caller: null });
 }
 
-class RestoreSteps {
-  readonly #attempt: VolumeAttempt;
+async function withStore<Result>(
+  { options }: VolumeAttempt,
+  work: (store: ObjectStore) => Promise<Result>,
+): Promise<Result> {
+  const store = await openClusterStore(options.replica.state, {}, options.openStore);
+  return work(store).finally(() => store.close());
+}
 
-  constructor(attempt: VolumeAttempt) {
-    this.#attempt = attempt;
-  }
+/** The backup's name is derived from the attempt, so a worker cannot choose what it writes to. */
+function getBackup({ options, task, epoch, record }: VolumeAttempt) {
+  const { state, config, members } = options.replica;
+  const { policy, restore } = record;
+  const volume = state.volumes.byName.get(record.name);
+  if (!policy || restore !== null || volume === undefined)
+    throw conflict(`volume ${record.name} is not to be backed up any more`);
 
-  #listRestoredVolumes(): (RestorePart & Pick<VolumeBackups, 'policy'>)[] {
-    const { state } = this.#attempt.options.replica;
-    if (this.#attempt.test !== null)
-      return this.#attempt.test.parts.map((part) => ({
-        ...part,
-        policy: state.volumes.backups.get(part.name)?.policy ?? null,
-      }));
+  const { assignedAt } = must(task.status.attempts.at(-1), 'a running task has an attempt');
+  const timeline = formatTimeline(members.book.timeline);
+  const source = {
+    clusterId: config.clusterId,
+    timeline,
+    volume: { name: volume.name, id: volume.id },
+  };
 
-    const records = listTaskRecords(state, this.#attempt.task.id);
-    return records.map(({ restore, policy }) => {
-      if (restore === null) throw conflict(`task ${this.#attempt.task.id} is not a restore`);
-      return { ...restore, policy };
-    });
-  }
+  const createdAt = toWallTime(state.clockSegments, assignedAt);
+  const name = createBackupName(source, task.submitted.revision, createdAt, epoch.toString(36));
+  return { name, policy };
+}
 
-  beginRestore(): StepResults['beginRestore'] {
-    const { state } = this.#attempt.options.replica;
-    const isTest = this.#attempt.test !== null;
-    const isDone = !isTest && this.#attempt.record.restore?.phase === 'done';
-    const volumes = this.#listRestoredVolumes().map(({ name, source }) => ({
-      name,
-      // A restored volume gets a new id, which the state has only once the restore is done.
-      id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(this.#attempt.task),
-      source: source && {
-        backup: source.backup,
-        content: source.content,
-        // The state has the backup's key in a sealed form, and this call unseals it.
-        fileKey: toggleSeal(state, source.backup.id, source.sealedKey),
-      },
-      isForPrograms: listWritingServices(state, name).some(
-        (service) => getVersion(service).template.task.run.type === 'exec',
-      ),
+function beginBackup(attempt: VolumeAttempt): StepResults['beginBackup'] {
+  const { state } = attempt.options.replica;
+  const { name, policy } = getBackup(attempt);
+  const { isLive, commands, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy;
+  const volume = attempt.record.name;
+
+  // Another file may have added a writer after the backup was declared.
+  const toleratesWriters = isLive || commands !== null;
+  if (!toleratesWriters && listWritingServices(state, volume).length > 0)
+    throw conflict(
+      `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
+    );
+
+  requireStore(state);
+  const { recoveryKey } = state.access;
+  if (recoveryKey === null)
+    throw conflict('the cluster has no recovery key: create a key with quorate backup key');
+
+  const service = commands && state.services.byId.get(commands.service);
+  return {
+    backupId: name.id,
+    recipient: toRecipient(recoveryKey),
+    isLive,
+    commands,
+    idleTimeoutMs,
+    ...(service && { rollout: { version: service.version, isUnderWay: isRollingOut(service) } }),
+  };
+}
+
+function signPart(
+  attempt: VolumeAttempt,
+  { uploadId: given, number, md5 }: StepOf<'signPart'>,
+): Promise<StepResults['signPart']> {
+  const { name } = getBackup(attempt);
+  if (attempt.record.last?.id === name.id)
+    throw conflict(`the backup ${name.id} is complete already`);
+  return withStore(attempt, async (store) => {
+    const uploadId = given ?? (await beginUpload(store, name));
+    return { uploadId, url: await store.signPart(toKey(name, 'age'), uploadId, number, md5) };
+  });
+}
+
+async function abortBackup(attempt: VolumeAttempt): Promise<object> {
+  const { name } = getBackup(attempt);
+  await withStore(attempt, async (store) => {
+    await store.abortUploads(toKey(name, 'age'));
+    await store.delete(toKey(name, 'upload'));
+  });
+  return {};
+}
+
+function toManifest(
+  attempt: VolumeAttempt,
+  name: BackupName,
+  { commands }: BackupPolicy,
+  { content, recipient, sha256, bytes, plainBytes }: StepOf<'finishBackup'>,
+): BackupManifest {
+  return {
+    format: 1,
+    ...name,
+    content,
+    recipient,
+    sha256,
+    bytes,
+    plainBytes,
+    ...(commands && { fingerprints: toFingerprints(commands) }),
+    createdBy: attempt.task.status.nodeId ?? '',
+    version: attempt.options.version,
+  };
+}
+
+function toLastBackup(attempt: VolumeAttempt, manifest: BackupManifest, store: string): LastBackup {
+  const { state } = attempt.options.replica;
+  const { id, createdAt, bytes, source, recipient } = manifest;
+  const hasCurrentKey = recipient === toRecipient(state.access.recoveryKey ?? '');
+  const collapse = findLastingCollapse(manifest);
+
+  return {
+    id,
+    createdAt,
+    bytes,
+    volumeId: source.volume?.id ?? '',
+    store,
+    ...(!hasCurrentKey && { needsOldKey: true }),
+    ...(collapse && { collapse }),
+  };
+}
+
+async function finishBackup(attempt: VolumeAttempt, step: StepOf<'finishBackup'>): Promise<object> {
+  const { replica, logger } = attempt.options;
+  const { name, policy } = getBackup(attempt);
+  // The worker is repeating a step that has already succeeded.
+  if (attempt.record.last?.id === name.id) return {};
+  const settings = requireStore(replica.state);
+
+  const draft = toManifest(attempt, name, policy, step);
+  const manifest = await withStore(attempt, async (store) => {
+    await store.completeUpload(toKey(name, 'age'), step.uploadId, step.etags, step.bytes);
+    // A collapse names an earlier backup with over ten times as much data. Data may have been
+    // lost since, so that backup is kept for longer.
+    const collapses = await listCollapses(store, draft, policy.mayShrink === true);
+    const complete = { ...draft, collapses };
+    await writeManifest(store, complete);
+    return complete;
+  });
+
+  await propose(attempt, {
+    type: 'recordVolumeBackup',
+    id: attempt.record.name,
+    epoch: attempt.epoch,
+    last: toLastBackup(attempt, manifest, formatStore(settings)),
+  });
+
+  const keep = { ...settings.keep, ...policy.keep };
+  const keepsOld = replica.clusterMs() < (attempt.record.keepsOldUntil ?? 0);
+  // The backup has succeeded whatever happens here, and the next backup will try again.
+  withStore(attempt, (store) => prune(store, manifest, keep, { keepsOld })).catch((error: Error) =>
+    logger.log(
+      'warn',
+      `the expired backups of volume ${attempt.record.name} were not deleted: ${error.message}`,
+    ),
+  );
+  return {};
+}
+
+function listRestoredVolumes(
+  attempt: VolumeAttempt,
+): (RestorePart & Pick<VolumeBackups, 'policy'>)[] {
+  const { state } = attempt.options.replica;
+  if (attempt.test !== null)
+    return attempt.test.parts.map((part) => ({
+      ...part,
+      policy: state.volumes.backups.get(part.name)?.policy ?? null,
     }));
-    return { isDone, isTest, volumes, loaders: isDone ? [] : this.#listLoaders() };
-  }
 
-  async signDownload({ name }: StepOf<'signDownload'>): Promise<StepResults['signDownload']> {
-    const backup = this.#listRestoredVolumes().find((part) => part.name === name)?.source?.backup;
-    if (backup === undefined)
-      throw conflict(`task ${this.#attempt.task.id} does not restore volume ${name}`);
-    return {
-      url: await this.#attempt.withStore((store) => store.signDownload(toKey(backup, 'age'))),
-    };
-  }
+  const records = listTaskRecords(state, attempt.task.id);
+  return records.map(({ restore, policy }) => {
+    if (restore === null) throw conflict(`task ${attempt.task.id} is not a restore`);
+    return { ...restore, policy };
+  });
+}
 
-  /** Stops the tasks and services that use the old volumes, and counts those that still run. */
-  async stopUsers(): Promise<StepResults['stopUsers']> {
-    const { replica } = this.#attempt.options;
-    const names = this.#listRestoredVolumes().map(({ name }) => name);
-    // If a dump cannot be loaded any more, this throws before anything is stopped.
-    const loaders = this.#listLoaders();
-    if (this.#attempt.record.restore?.phase === 'checking') await this.advance('loading');
-    return { running: listAttemptsOn(replica.state, names).length, loaders };
-  }
+function beginRestore(attempt: VolumeAttempt): StepResults['beginRestore'] {
+  const { state } = attempt.options.replica;
+  const isTest = attempt.test !== null;
+  const isDone = !isTest && attempt.record.restore?.phase === 'done';
+  const volumes = listRestoredVolumes(attempt).map(({ name, source }) => ({
+    name,
+    // A restored volume gets a new id, which the state has only once the restore is done.
+    id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(attempt.task),
+    source: source && {
+      backup: source.backup,
+      content: source.content,
+      // The state has the backup's key in a sealed form, and this call unseals it.
+      fileKey: toggleSeal(state, source.backup.id, source.sealedKey),
+    },
+    isForPrograms: listWritingServices(state, name).some(
+      (service) => getVersion(service).template.task.run.type === 'exec',
+    ),
+  }));
+  return { isDone, isTest, volumes, loaders: isDone ? [] : listLoaders(attempt) };
+}
 
-  /**
-   * A loader is the temporary instance of a service, with all the dumps that the instance loads.
-   */
-  #listLoaders(): Loader[] {
-    const { replica } = this.#attempt.options;
-    const loaders = new Map<string, Loader>();
-    for (const { name, source, policy, check: mode } of this.#listRestoredVolumes()) {
-      if (source?.content !== 'dump.gz') continue;
-      const commands = getDumpCommands(policy);
-      const service = commands && replica.state.services.byId.get(commands.service);
-      if (!service || !listWrittenBy(service).includes(name))
-        throw conflict(
-          `the service or the restore command of volume ${name} was removed during the restore`,
-        );
+async function signDownload(
+  attempt: VolumeAttempt,
+  { name }: StepOf<'signDownload'>,
+): Promise<StepResults['signDownload']> {
+  const backup = listRestoredVolumes(attempt).find((part) => part.name === name)?.source?.backup;
+  if (backup === undefined)
+    throw conflict(`task ${attempt.task.id} does not restore volume ${name}`);
+  return {
+    url: await withStore(attempt, (store) => store.signDownload(toKey(backup, 'age'))),
+  };
+}
 
-      const { dump, restore, ready } = commands;
+/** Stops the tasks and services that use the old volumes, and counts those that still run. */
+async function stopUsers(attempt: VolumeAttempt): Promise<StepResults['stopUsers']> {
+  const { replica } = attempt.options;
+  const names = listRestoredVolumes(attempt).map(({ name }) => name);
+  // If a dump cannot be loaded any more, this throws before anything is stopped.
+  const loaders = listLoaders(attempt);
+  if (attempt.record.restore?.phase === 'checking') await advance(attempt, 'loading');
+  return { running: listAttemptsOn(replica.state, names).length, loaders };
+}
 
-      const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
-      // The worker checks the loaded data by dumping it again, unless the user has said `skip`.
-      const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'dumpChanged' };
-      const loadedDump = { name, command: restore, ...(mode !== 'skip' && { check }) };
+/**
+ * A loader is the temporary instance of a service, with all the dumps that the instance loads.
+ */
+function listLoaders(attempt: VolumeAttempt): Loader[] {
+  const { replica } = attempt.options;
+  const loaders = new Map<string, Loader>();
+  for (const { name, source, policy, check: mode } of listRestoredVolumes(attempt)) {
+    if (source?.content !== 'dump.gz') continue;
+    const commands = getDumpCommands(policy);
+    const service = commands && replica.state.services.byId.get(commands.service);
+    if (!service || !listWrittenBy(service).includes(name))
+      throw conflict(
+        `the service or the restore command of volume ${name} was removed during the restore`,
+      );
 
-      const existing = loaders.get(service.id);
-      loaders.set(service.id, {
-        assignment: toTemporaryInstance(replica, this.#attempt.task, service),
-        ready: existing?.ready ?? ready,
-        dumps: [...(existing?.dumps ?? []), loadedDump],
-      });
-    }
-    return [...loaders.values()];
-  }
+    const { dump, restore, ready } = commands;
 
-  async advance(phase: 'loading' | 'done'): Promise<object> {
-    await this.#attempt.propose({
-      type: 'advanceRestore',
-      id: this.#attempt.record.name,
-      epoch: this.#attempt.epoch,
-      phase,
+    const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
+    // The worker checks the loaded data by dumping it again, unless the user has said `skip`.
+    const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'dumpChanged' };
+    const loadedDump = { name, command: restore, ...(mode !== 'skip' && { check }) };
+
+    const existing = loaders.get(service.id);
+    loaders.set(service.id, {
+      assignment: toTemporaryInstance(replica, attempt.task, service),
+      ready: existing?.ready ?? ready,
+      dumps: [...(existing?.dumps ?? []), loadedDump],
     });
-    return {};
   }
+  return [...loaders.values()];
+}
+
+async function advance(attempt: VolumeAttempt, phase: 'loading' | 'done'): Promise<object> {
+  const { record, epoch } = attempt;
+  await propose(attempt, { type: 'advanceRestore', id: record.name, epoch, phase });
+  return {};
 }

@@ -48,7 +48,7 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
     const key = JSON.stringify([route, request, from.start, rights]);
     const change = bulkChanges.getOrCreate(key, clock.nowMs(), () => {
       const selection = new Selection(replica, source, request.filter, caller, from.start);
-      return new BulkChange(selection, planner, { from, clock });
+      return new BulkChange(selection, planner, from, clock);
     });
 
     try {

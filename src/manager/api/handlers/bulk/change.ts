@@ -114,11 +114,7 @@ export class BulkChange implements OpenChange {
   #settled = 0;
   #runningCall: Promise<BulkProgress> | null = null;
 
-  constructor(
-    selection: Selection,
-    planner: Planner,
-    { from, clock }: { from: Position; clock: Clock },
-  ) {
+  constructor(selection: Selection, planner: Planner, from: Position, clock: Clock) {
     this.#selection = selection;
     this.#clock = clock;
     this.#earlierProgress = from;
@@ -231,20 +227,14 @@ export class BulkChange implements OpenChange {
     // There is one outcome for each command, in the same order.
     const remainingOutcomes = [...outcomes];
     for (const { target, decision } of decided) {
-      if (isCommand(decision)) {
-        const outcome = remainingOutcomes.shift();
-        this.#recordVerdict(target, this.#judge(decision, outcome));
-      } else {
-        this.#recordVerdict(target, decision);
+      const verdict = isCommand(decision)
+        ? this.#judge(decision, remainingOutcomes.shift())
+        : decision;
+      if (verdict === 'changed') this.#changed++;
+      else if (verdict !== 'skipped') {
+        this.#reject(target.id, verdict);
+        target.onRejected?.(verdict);
       }
-    }
-  }
-
-  #recordVerdict(target: Target, verdict: Verdict): void {
-    if (verdict === 'changed') this.#changed++;
-    else if (verdict !== 'skipped') {
-      this.#reject(target.id, verdict);
-      target.onRejected?.(verdict);
     }
   }
 

@@ -33,7 +33,7 @@ import {
 } from '../../../../model/cluster-managers.js';
 import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
-import { QUEUE_PATCH } from '../../../../model/options/queue.js';
+import { QUEUE_CHANGES, QUEUE_PATCH } from '../../../../model/options/queue.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import { scopeOf } from '../../../../model/scope.js';
 import { listSecretIds } from '../../../../model/secret.js';
@@ -85,11 +85,11 @@ import { measureJson } from '../../../shared/json-size.js';
 import { ExpansionBudget } from '../../../shared/page-size.js';
 import { type Caller, outOfScope, requireRole } from '../../../shared/roles.js';
 import { createMountCheck } from '../../../specs/mount-writers.js';
+import { parseOptions } from '../../../specs/task-options.js';
 import { diffPins } from '../../../summaries/secret-notes.js';
-import { VolumePolicies } from '../backups/volume-policies.js';
+import { planVolumePolicies } from '../backups/volume-policies.js';
 import type { HandlersOptions } from '../options.js';
 import { requireSuccess, withCaller } from '../outcomes.js';
-import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { toError } from '../rejections.js';
 import { findRecordedCall } from '../repeats.js';
@@ -130,19 +130,14 @@ export async function applyManifest(
   const registries = planRegistries(replica.state, manifest, query.prune === 'true', caller);
   const shownItems = await planItems(options, manifest, query, names, secrets, caller);
   const items = shownItems.filter(({ change }) => change.action !== 'keep');
-  const policies = new VolumePolicies(
-    replica.state,
-    manifest,
-    items.map((item) => item.command),
-    names,
-    caller,
-  );
+  const commands = items.map((item) => item.command);
+  const policies = planVolumePolicies(replica.state, manifest, commands, names, caller);
 
   // 2. Check.
   const command: CommandOf<'applyManifest'> = {
     type: 'applyManifest',
     application,
-    parts: items.map((item) => withCaller(item.command, caller)),
+    parts: commands.map((part) => withCaller(part, caller)),
     adopts: [...names.adopts],
     ...(manifest.singleNode && { singleNode: true }),
     replace: query.replace === 'true',
@@ -317,7 +312,7 @@ async function planItems(
   const prunes = query.prune === 'true';
 
   const queues = await planSection(replica, 'queue', manifest.queues, (id, settings) =>
-    planQueue(options, id, settings, caller),
+    planQueue(replica, id, settings, caller),
   );
 
   const { index, removals } = indexServices(replica.state, manifest, names, prunes);
@@ -351,12 +346,7 @@ async function planItems(
   );
 
   const scheduleIds = new Set(schedules.map(({ change }) => change.id));
-  const unscheduled = planScheduleRemovals(
-    replica.state,
-    application,
-    scheduleIds,
-    scopeOf(caller),
-  );
+  const unscheduled = planScheduleRemovals(replica.state, application, scheduleIds, caller);
   const leftovers = [...removals, ...unscheduled].map((command): NamedItem => {
     const { id, type } = command;
     const kind = type === 'removeService' ? 'service' : 'schedule';
@@ -456,7 +446,7 @@ function checkWriters(state: ClusterState, items: readonly NamedItem[], caller: 
 }
 
 function planQueue(
-  { replica }: HandlersOptions,
+  replica: Replica,
   name: string,
   options: QueueOptions,
   caller: Caller | null,
@@ -464,7 +454,7 @@ function planQueue(
   requireRole(caller, 'operate');
 
   const { state } = replica;
-  const settings = toPatch(replica, options);
+  const settings = parseOptions(replica, QUEUE_CHANGES, options);
   const command = { type: 'upsertQueue', name, settings, merge: false } as const;
 
   const before = getQueueSettings(state.queues, name);
@@ -515,16 +505,6 @@ interface FileContext {
 
 type BoundService = ParsedService & Pick<ServiceVersion, 'managers'>;
 
-/** Replaces the names of secrets with their ids, and fills in the managers' addresses. */
-function bindTemplate(
-  { members }: Replica,
-  unbound: ParsedService['template'],
-  secrets: FileSecrets,
-): Omit<BoundService, 'settings'> {
-  const template = secrets.bindService(unbound);
-  return bindManagers(template, formatManagers(members.managers));
-}
-
 function planService(
   { replica }: HandlersOptions,
   id: string,
@@ -537,7 +517,12 @@ function planService(
   const { state } = replica;
   secrets.check(definition);
   const { settings, template } = parseService(replica, id, definition, caller, find, application);
-  const parsed: BoundService = { settings, ...bindTemplate(replica, template, secrets) };
+  // Replace the names of secrets with their ids, and fill in the managers' addresses.
+  const managers = formatManagers(replica.members.managers);
+  const parsed: BoundService = {
+    settings,
+    ...bindManagers(secrets.bindService(template), managers),
+  };
 
   checkNewServiceId(state, id, caller);
   const tokenId = caller?.token ?? '';
@@ -547,8 +532,8 @@ function planService(
   const current = existing && getVersion(existing);
   const replacesInstances = current !== undefined && !isUpToDate(state, current, parsed.template);
 
-  const { notes, warnings } = describePorts(replica, parsed);
-  warnings.push(...describeMemoryLimit(replica, parsed));
+  const notes = describePorts(replica, parsed);
+  const warnings = describeMemoryLimit(replica, parsed);
   if (existing) warnings.push(...listImageVolumeWarnings(existing, parsed.template));
 
   const isNew = existing === undefined || existing.isRemoving;
@@ -612,10 +597,7 @@ function diffStoredService(
  * Applying the current version again accepts a rollback, or retries a failed rollout. Returns the
  * state of the rollout before and after, or nothing if that state stays the same.
  */
-function describeRolloutChange({ rollout: { state } }: Service): {
-  before?: object;
-  after?: object;
-} {
+function describeRolloutChange({ rollout: { state } }: Service) {
   if (state === 'rolledBack') return { before: { rollout: state }, after: { rollout: 'complete' } };
   if (state === 'failed') return { before: { rollout: state }, after: { rollout: 'progressing' } };
   return {};

@@ -8,9 +8,8 @@
  */
 
 import { checkApplication } from '../../../../cluster/queries/applications.js';
-import { findTask } from '../../../../cluster/queries/views.js';
-import { type NodeId, taskId } from '../../../../model/ids.js';
-import { canSee, inScope, scopeOf } from '../../../../model/scope.js';
+import type { NodeId } from '../../../../model/ids.js';
+import { inScope, scopeOf } from '../../../../model/scope.js';
 import { getVersion, type Service } from '../../../../model/service.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { EXEC_LEASE_MS, EXEC_WAIT_MS } from '../../../../protocol/exec.js';
@@ -27,6 +26,7 @@ import type { NoResponse } from '../../workers/requests.js';
 import { forward } from '../forward.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES } from '../outcomes.js';
+import { findVisibleTask } from '../reads.js';
 
 /** The size of a command is limited, because the audit log stores the whole command. */
 const MAX_COMMAND_BYTES = 16 << 10;
@@ -170,10 +170,8 @@ export function execHandlers(options: HandlersOptions) {
       const { id } = input.params;
       const { instanceId, ...step } = input.body;
       const tokenId = context.caller?.token ?? '';
-      const findNode = (): NodeId | null => {
-        const task = findTask(replica.state, taskId(instanceId), replica.finished);
-        return task !== null && canSee(scopeOf(context.caller), task) ? task.status.nodeId : null;
-      };
+      const findNode = () =>
+        findVisibleTask(replica, instanceId, context.caller)?.status.nodeId ?? null;
       // This manager may be installing a snapshot, or may not know the instance yet. `read` waits
       // until its state is up to date.
       if (replica.isReplacing || findNode() === null) await replica.read();

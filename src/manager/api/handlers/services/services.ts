@@ -22,26 +22,25 @@ import { applyManifest } from './apply.js';
 
 export const REQUEST_ID_LENGTH = 16;
 
+type ServiceCommand = Command & { readonly id: string };
+
 export function serviceHandlers(options: HandlersOptions) {
   const { replica, random } = options;
   const requireService = (id: string, caller: Caller | null): Service =>
     requireVisibleService(replica, id, caller);
 
-  const change = async (command: Command & { readonly id: string }, caller: Caller | null) => {
+  const change = async (command: ServiceCommand, caller: Caller | null) => {
     await replica.read();
     requireService(command.id, caller);
     return (await proposeOrThrow(replica, command, caller)).revision;
   };
-  const changeAndView = async (
-    command: Command & { readonly id: string },
-    caller: Caller | null,
-  ) => {
+  const changeAndView = async (command: ServiceCommand, caller: Caller | null) => {
     await change(command, caller);
     return toView(replica, requireService(command.id, caller), caller);
   };
 
   const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
-  let lastApply = Promise.resolve();
+  let lastApply: Promise<unknown> = Promise.resolve();
 
   return implement({
     // Apply one file at a time, so that each file is compared with the result of the previous file.
@@ -53,10 +52,7 @@ export function serviceHandlers(options: HandlersOptions) {
         const call = identifyCall(context, `apply ${body.name ?? ''}`);
         return applyManifest(options, body, query, caller, call);
       });
-      lastApply = result.then(
-        () => {},
-        () => {},
-      );
+      lastApply = result.catch(() => {});
       return result;
     },
 
@@ -84,11 +80,8 @@ export function serviceHandlers(options: HandlersOptions) {
       changeAndView({ type: 'scaleService', id, replicas }, caller),
 
     restartService: async ({ params: { id }, body }, { caller = null }) => {
-      const command = {
-        type: 'restartService',
-        id,
-        requestId: toRequestId(body.requestId),
-      } as const;
+      const requestId = toRequestId(body.requestId);
+      const command = { type: 'restartService', id, requestId } as const;
       return changeAndView(body.migrate ? { ...command, migrate: true } : command, caller);
     },
 

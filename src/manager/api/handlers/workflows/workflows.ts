@@ -4,7 +4,6 @@
  */
 
 import { listChildFailures, listChildResults } from '../../../../cluster/queries/history.js';
-import { findTask } from '../../../../cluster/queries/views.js';
 import {
   countActiveMembers,
   getCountedState,
@@ -20,7 +19,7 @@ import type { Task } from '../../../../model/model.js';
 import { getCombination } from '../../../../model/parameters.js';
 import { readValue } from '../../../../model/payload.js';
 import { findDenial } from '../../../../model/permissions.js';
-import { canSee, scopeOf } from '../../../../model/scope.js';
+import { scopeOf } from '../../../../model/scope.js';
 import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
@@ -34,7 +33,7 @@ import { implement } from '../../api.js';
 import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
-import { DEFAULT_PAGE_SIZE, untilConsistent } from '../reads.js';
+import { DEFAULT_PAGE_SIZE, findVisibleTask, untilConsistent } from '../reads.js';
 import { submitSpec } from '../submit.js';
 import { taskFilter } from '../task-filter.js';
 import { requireAttempt } from '../workers.js';
@@ -70,8 +69,8 @@ export function workflowHandlers(options: HandlersOptions) {
   });
 
   const findWorkflow = (id: string, caller: Caller | null): Task | null => {
-    const task = findTask(replica.state, taskId(id), replica.finished);
-    return task?.options.kind === 'workflow' && canSee(scopeOf(caller), task) ? task : null;
+    const task = findVisibleTask(replica, id, caller);
+    return task?.options.kind === 'workflow' ? task : null;
   };
   const requireWorkflow = (id: string, caller: Caller | null): Task => {
     const task = findWorkflow(id, caller);

@@ -20,7 +20,8 @@ export class ApiError extends Error {
 
 export interface ApiInput<Name extends JsonRoute> {
   readonly params?: ParamsOf<Name>;
-  readonly query?: QueryOf<Name>;
+  /** A parameter that is undefined or empty is left out. */
+  readonly query?: { [Key in keyof QueryOf<Name>]: QueryOf<Name>[Key] | undefined };
   readonly body?: BodyOf<Name>;
 }
 

@@ -1,10 +1,9 @@
-import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
-import type { Overview } from '../protocol/schemas/overview.js';
 import { type ApiError, callApi } from './api.js';
 import { follow } from './follow.js';
 import { Frame } from './frame.js';
-import { usePolling, useQuery } from './hooks.js';
+import { useLoader, useQuery } from './hooks.js';
 import { Page } from './page.js';
 import { useLocation } from './router.js';
 import { syncClock } from './text.js';
@@ -32,7 +31,9 @@ const AUTH_ERRORS: ReadonlySet<string> = new Set([
 /** The root of the dashboard. It loads what all views need, and shows the login or a page. */
 export function App() {
   const route = useLocation();
-  const { overview, error, respondedAt, refresh } = useOverview();
+  const { response, error: failure, refresh } = useLoader(readOverview, {}, POLL_MS);
+  const overview = response?.overview ?? null;
+  const error = failure ?? response?.leaderError ?? null;
   const caller = useQuery('whoAmI', {}, CALLER_POLL_MS);
   const loggedIn = overview !== null;
   const { events, live } = useRecentEvents(loggedIn);
@@ -43,7 +44,7 @@ export function App() {
         error={error}
         done={() => {
           caller.refresh();
-          void refresh();
+          refresh();
         }}
       />
     );
@@ -60,7 +61,7 @@ export function App() {
 
   const props: ViewProps = {
     overview,
-    refreshOverview: () => void refresh(),
+    refreshOverview: refresh,
     events,
     query: route.query,
     // If the caller is unknown, offer no actions. The role is null if the cluster needs no tokens.
@@ -79,44 +80,27 @@ export function App() {
   );
 }
 
-/** Polls the leader for the overview. If that fails, asks the manager that served this page. */
-function useOverview() {
-  const [state, setState] = useState<{
-    readonly overview: Overview | null;
-    readonly error: ApiError | null;
-  }>({ overview: null, error: null });
-  /** When the leader last responded, which tells the user how old the data is. */
-  const respondedAt = useRef(Date.now());
-  /** Requests are numbered, so that a slow response cannot overwrite a newer response. */
-  const latestRequest = useRef(0);
+/** When the leader last responded, which tells the user how old the data is. */
+let respondedAt = Date.now();
 
-  const refresh = useCallback(async (): Promise<void> => {
-    const sequence = ++latestRequest.current;
-    try {
-      const overview = await callApi('getOverview');
-      if (sequence !== latestRequest.current) return;
-      syncClock(overview.at);
-      respondedAt.current = Date.now();
-      setState({ overview, error: null });
-    } catch (failed) {
-      const error = failed as ApiError;
-      const stale = AUTH_ERRORS.has(error.code)
-        ? null
-        : await callApi('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
-      if (sequence === latestRequest.current)
-        setState((before) => ({ overview: stale ?? before.overview, error }));
-    }
-  }, []);
+/** Asks the leader for the overview. If that fails, asks the manager that served this page. */
+async function readOverview() {
+  try {
+    const overview = await callApi('getOverview');
+    syncClock(overview.at);
+    respondedAt = Date.now();
+    return { overview, leaderError: null };
+  } catch (failed) {
+    const leaderError = failed as ApiError;
+    if (AUTH_ERRORS.has(leaderError.code)) throw leaderError;
 
-  usePolling(refresh, POLL_MS);
-  return { ...state, respondedAt: respondedAt.current, refresh };
+    const stale = callApi('getOverview', { query: { consistency: 'stale' } });
+    return { overview: await stale.catch(() => Promise.reject(leaderError)), leaderError };
+  }
 }
 
 /** Returns recent events, newest first. A hidden page disconnects, and catches up when visible. */
-function useRecentEvents(loggedIn: boolean): {
-  readonly events: readonly EventView[];
-  readonly live: boolean;
-} {
+function useRecentEvents(loggedIn: boolean) {
   const [events, setEvents] = useState<readonly EventView[]>([]);
   const [live, setLive] = useState(false);
   useEffect(() => {

@@ -72,11 +72,7 @@ export function useLoader<Input, Data>(
 ): QueryState<Data> {
   // The state remembers the key of its input, so that a response to an earlier input is not shown.
   const key = JSON.stringify(input);
-  const [state, setState] = useState<{
-    readonly key: string;
-    readonly response: Data | null;
-    readonly error: ApiError | null;
-  }>({ key, response: null, error: null });
+  const [state, setState] = useState<Omit<QueryState<Data>, 'refresh'> & { key: string }>();
   /** Requests are numbered, so that a slow response cannot overwrite a newer response. */
   const latestRequest = useRef(0);
 
@@ -89,7 +85,7 @@ export function useLoader<Input, Data>(
       if (sequence === latestRequest.current)
         setState((before) => ({
           key,
-          response: before.key === key ? before.response : null,
+          response: before?.key === key ? before.response : null,
           error: error as ApiError,
         }));
     }
@@ -97,37 +93,25 @@ export function useLoader<Input, Data>(
 
   usePolling(refresh, everyMs);
   return {
-    response: state.key === key ? state.response : null,
-    error: state.key === key ? state.error : null,
+    response: state?.key === key ? state.response : null,
+    error: state?.key === key ? state.error : null,
     refresh: () => void refresh(),
   };
 }
 
 /** The progress and the error of something that the user started. */
-export function useAction(done: () => void): {
-  readonly busy: boolean;
-  readonly error: string | null;
-  run(work: () => Promise<unknown>): void;
-} {
-  const [state, setState] = useState<{ readonly busy: boolean; readonly error: string | null }>({
-    busy: false,
-    error: null,
-  });
-  return {
-    ...state,
-    run: (work) => {
-      setState({ busy: true, error: null });
-      work().then(
-        () => {
-          setState({ busy: false, error: null });
-          done();
-        },
-        (error: unknown) =>
-          setState({
-            busy: false,
-            error: error instanceof ApiError ? error.message : String(error),
-          }),
+export function useAction(done = () => {}) {
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState<ApiError | null>(null);
+
+  const run = (work: () => Promise<unknown>): void => {
+    setBusy(true);
+    setError(null);
+    work()
+      .finally(() => setBusy(false))
+      .then(done, (thrown: unknown) =>
+        setError(thrown instanceof ApiError ? thrown : new ApiError('internal', String(thrown))),
       );
-    },
   };
+  return { busy, error, run };
 }

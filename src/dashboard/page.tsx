@@ -1,4 +1,5 @@
 import type { FunctionComponent } from 'preact';
+import { inScope, toScope } from '../model/scope.js';
 import { PAGES, type PagePath } from '../protocol/pages.js';
 import { OutOfScope } from './components/out-of-scope.js';
 import { linkTo } from './router.js';
@@ -37,13 +38,14 @@ const VIEWS: { readonly [Path in PagePath]: Views } = {
 /** The view for an address. */
 export function Page({ path, ...props }: ViewProps & { readonly path: readonly string[] }) {
   const [first = '', id] = path;
+  const { scope } = props;
   const page = PAGES.find((candidate) => candidate.path === first);
   const { List, Detail }: Partial<Views> = page === undefined ? {} : VIEWS[page.path];
 
-  if (page?.path === 'nodes' && props.scope !== undefined)
-    return (
-      <OutOfScope title={page.title} scope={props.scope} what="nodes, which all queues share" />
-    );
+  if (page?.path === 'nodes' && scope !== undefined)
+    return <OutOfScope title={page.title} scope={scope} what="nodes, which all queues share" />;
+  if (page?.path === 'queues' && id !== undefined && scope && !inScope(toScope(scope), id))
+    return <OutOfScope title={id} scope={scope} what="this queue" />;
   if (id === undefined && List !== undefined) return <List {...props} />;
   if (id !== undefined && Detail !== undefined) return <Detail {...props} id={id} key={id} />;
 

@@ -89,7 +89,7 @@ export const Section = ({
 }) => (
   <section aria-label={title}>
     <h2>
-      {title} {aside !== undefined && <small>{aside}</small>}
+      {title} {aside && <small>{aside}</small>}
     </h2>
     {children}
   </section>
@@ -106,13 +106,13 @@ export const ErrorMessage = ({
     </p>
   );
 
-export type Tab = readonly [title: string, href: string, isCurrent: boolean];
+export type Tab = readonly [title: ComponentChildren, href: string, isCurrent: boolean];
 
 /** Links to the variants of a list or a chart. */
 export const Tabs = ({ tabs, ...attributes }: ComponentProps<'nav'> & { readonly tabs: Tab[] }) => (
   <nav {...attributes}>
-    {tabs.map(([title, href, isCurrent]) => (
-      <a key={title} href={href} aria-current={isCurrent ? 'true' : undefined}>
+    {tabs.map(([title, href, isCurrent], index) => (
+      <a key={index} href={href} aria-current={isCurrent ? 'true' : undefined}>
         {title}
       </a>
     ))}

@@ -1,4 +1,4 @@
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { pluralize } from '../../model/counts.js';
 import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/node-order.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
@@ -97,11 +97,10 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
   const canvas = useRef<HTMLCanvasElement>(null);
   const [width, setWidth] = useState(0);
   const [chosen, setChosen] = useState<number | null>(null);
-  const { side, columns } = useMemo(() => layout(tiles.length, width), [tiles.length, width]);
+  const { side, columns } = layout(tiles.length, width);
 
   useEffect(() => {
-    const element = canvas.current?.parentElement;
-    if (element == null) return;
+    const element = canvas.current?.parentElement as HTMLElement;
     const observer = new ResizeObserver(([entry]) =>
       setWidth(Math.floor(entry?.contentRect.width ?? 0)),
     );

@@ -54,11 +54,7 @@ export function Outcomes({
   readonly queue?: string;
   readonly range: ThroughputRange;
 }) {
-  const { response, error } = useQuery(
-    'getThroughput',
-    { query: { range, ...(queue !== undefined && { queue }) } },
-    POLL_MS,
-  );
+  const { response, error } = useQuery('getThroughput', { query: { range, queue } }, POLL_MS);
 
   return (
     <>
@@ -83,28 +79,18 @@ export function Outcomes({
 const formatSum = ({ values }: BarSeries): string =>
   count(values.reduce((sum: number, value) => sum + (value ?? 0), 0));
 
-function listTaskSeries(throughput: Throughput): BarSeries[] {
-  const kinds = ['failed', 'succeeded', 'cancelled'] as const;
-  return kinds.map((kind) => ({ kind, label: kind, values: throughput[kind] }));
-}
+type Subject = 'tasks' | 'attempts';
 
-function listAttemptSeries({ attempts }: Throughput): BarSeries[] {
-  const kinds = ['failed', 'succeeded'] as const;
-  return kinds.map((kind) => ({ kind, label: kind, values: attempts?.[kind] ?? [] }));
-}
-
-function Chart({
-  throughput,
-  of,
-}: {
-  readonly throughput: Throughput;
-  readonly of: 'tasks' | 'attempts';
-}) {
-  const { startAt, intervalMs, completeSince } = throughput;
-  const series = useMemo(
-    () => (of === 'tasks' ? listTaskSeries(throughput) : listAttemptSeries(throughput)),
-    [throughput],
+function listSeries(throughput: Throughput, of: Subject): BarSeries[] {
+  const counts: Partial<Throughput> = of === 'tasks' ? throughput : { ...throughput.attempts };
+  return (['failed', 'succeeded', 'cancelled'] as const).flatMap((kind) =>
+    counts[kind] ? { kind, label: kind, values: counts[kind] } : [],
   );
+}
+
+function Chart({ throughput, of }: { readonly throughput: Throughput; readonly of: Subject }) {
+  const { startAt, intervalMs, completeSince } = throughput;
+  const series = useMemo(() => listSeries(throughput, of), [throughput]);
   // Before `completeSince`, an empty interval does not prove that nothing has finished.
   const isGap = (interval: number): boolean =>
     startAt + (interval + 1) * intervalMs <= completeSince &&

@@ -130,27 +130,21 @@ export function TimeChart({
           </li>
         ))}
       </ol>
-      <Legend waiting={waiting} hasFolds={hasFolds} />
-    </div>
-  );
-}
-
-function Legend({ waiting, hasFolds }: { readonly waiting: string; readonly hasFolds: boolean }) {
-  return (
-    <p class="legend">
-      <span>
-        <i class="waiting" /> {waiting}
-      </span>
-      {['running', 'succeeded', 'failed'].map((state) => (
-        <span key={state}>
-          <i class={state} /> {state}
-        </span>
-      ))}
-      {hasFolds && (
+      <p class="legend">
         <span>
-          <i class="fold" /> a long wait, not to scale
+          <i class="waiting" /> {waiting}
         </span>
-      )}
-    </p>
+        {['running', 'succeeded', 'failed'].map((state) => (
+          <span key={state}>
+            <i class={state} /> {state}
+          </span>
+        ))}
+        {hasFolds && (
+          <span>
+            <i class="fold" /> a long wait, not to scale
+          </span>
+        )}
+      </p>
+    </div>
   );
 }

@@ -121,9 +121,7 @@ export function MemoryTrends({ tasks = [] }: { readonly tasks: readonly TaskUsag
   return (
     <Section
       title="Memory over time"
-      aside={
-        shown.length > MAX_TRENDS ? `the ${MAX_TRENDS} instances that use the most` : undefined
-      }
+      aside={shown.length > MAX_TRENDS && `the ${MAX_TRENDS} instances that use the most`}
     >
       {[...reasons].map((reason) => (
         <p key={reason} class="quiet">

@@ -34,11 +34,8 @@ const COLUMNS: readonly {
 export function Nodes({ query }: ViewProps) {
   const { text = '', cursor } = query;
   const order = NODE_ORDERS.find((known) => known === query['order']) ?? DEFAULT_ORDER;
-  const { response, error } = useQuery(
-    'listNodes',
-    { query: { text, order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
-    POLL_MS,
-  );
+  const input = { query: { text, order, cursor, limit: PAGE_SIZE } };
+  const { response, error } = useQuery('listNodes', input, POLL_MS);
 
   // Keep the old rows until the new rows arrive, so that a clicked heading keeps the focus.
   const [shown, setShown] = useState(response);

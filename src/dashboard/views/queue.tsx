@@ -1,10 +1,8 @@
 import { useState } from 'preact/hooks';
 import { hasWait } from '../../model/queue.js';
-import { inScope, toScope } from '../../model/scope.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { ErrorMessage } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';
-import { OutOfScope } from '../components/out-of-scope.js';
 import { QueueActions } from '../components/queues/actions.js';
 import { Cause, Failing, Settings, TaskCounts } from '../components/queues/details.js';
 import { Groups } from '../components/queues/groups.js';
@@ -27,16 +25,7 @@ import type { DetailProps } from '../view-props.js';
 
 const POLL_MS = 2000;
 
-export function Queue(props: DetailProps) {
-  const { id, scope } = props;
-  return scope === undefined || inScope(toScope(scope), id) ? (
-    <QueueInScope {...props} />
-  ) : (
-    <OutOfScope title={id} scope={scope} what="this queue" />
-  );
-}
-
-function QueueInScope({ id, role, scope, query }: DetailProps) {
+export function Queue({ id, role, scope, query }: DetailProps) {
   const { response: queue, error, refresh } = useQuery('getQueue', { params: { id } }, POLL_MS);
   const [isEditing, setEditing] = useState(false);
 

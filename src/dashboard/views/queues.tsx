@@ -16,11 +16,8 @@ const POLL_MS = 2000;
 export function Queues({ role, scope, overview, query, refreshOverview }: ViewProps) {
   const { cursor } = query;
   const order = query['order'] === 'name' || cursor !== undefined ? 'name' : 'urgency';
-  const { response, error, refresh } = useQuery(
-    'listQueues',
-    { query: { order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
-    POLL_MS,
-  );
+  const input = { query: { order, cursor, limit: PAGE_SIZE } } as const;
+  const { response, error, refresh } = useQuery('listQueues', input, POLL_MS);
 
   const onChange = (): void => {
     refresh();

@@ -2,7 +2,6 @@ import { pluralize } from '../../model/counts.js';
 import { summarizeError } from '../../model/error-text.js';
 import { getCondition } from '../../model/task-condition.js';
 import { formatRun } from '../../protocol/run-text.js';
-import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { Ago, ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { FactList } from '../components/fact-list.js';
@@ -13,7 +12,7 @@ import { linkTo } from '../router.js';
 import { count, formatDateTime, formatDayTime, LOCAL_ZONE } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
-import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
+import { formatTrigger, Outcomes, type Props, ScheduleState } from './schedules/facts.js';
 import { labelOf, MAX_RUNS, type Run, runsWorkflows, useRuns } from './schedules/runs.js';
 
 const POLL_MS = 2000;
@@ -22,8 +21,6 @@ const OVERLAPS = {
   skip: 'A run is skipped if the previous run has not finished',
   replace: 'A new run replaces a run that has not finished',
 };
-
-type Props = { readonly schedule: ScheduleView };
 
 export function Schedule(props: DetailProps) {
   const { id, scope } = props;
@@ -67,6 +64,7 @@ function Details({ schedule }: Props) {
   const runs = all.slice(0, MAX_RUNS);
   // A failing schedule shows its last error even if that run is too old for the table.
   const failed = (schedule.failing ? all : runs).find(({ state }) => state === 'failed');
+  const allRuns = { label: labelOf(schedule), kind: runsWorkflows(schedule) ? 'workflow' : '' };
 
   return (
     <>
@@ -83,14 +81,7 @@ function Details({ schedule }: Props) {
         <Table class="schedule-runs" columns={RUN_COLUMNS} rows={runs} keyOf={({ id }) => id} />
         {schedule.submitted > 0 && (
           <p>
-            <a
-              href={linkTo(['tasks'], {
-                label: labelOf(schedule),
-                ...(runsWorkflows(schedule) && { kind: 'workflow' }),
-              })}
-            >
-              All runs that are still kept
-            </a>
+            <a href={linkTo(['tasks'], allRuns)}>All runs that are still kept</a>
           </p>
         )}
       </Section>

@@ -15,21 +15,12 @@ const PAGE_SIZE = 50;
 /** Errors are shown for at most this many schedules, because each one needs a search. */
 const MAX_ERRORS = 10;
 
-export function Schedules(props: ViewProps) {
-  const { query, scope } = props;
+export function Schedules({ query, scope }: ViewProps) {
   const { cursor } = query;
   const onlyFailing = query['failing'] === 'true';
-  const { response, error, refresh } = useQuery(
-    'listSchedules',
-    {
-      query: {
-        limit: PAGE_SIZE,
-        ...(onlyFailing && { failing: 'true' }),
-        ...(cursor !== undefined && { cursor }),
-      },
-    },
-    POLL_MS,
-  );
+  const failing = onlyFailing ? 'true' : undefined;
+  const input = { query: { failing, cursor, limit: PAGE_SIZE } } as const;
+  const { response, error, refresh } = useQuery('listSchedules', input, POLL_MS);
   const schedules = response?.schedules ?? [];
 
   const tabs: Tab[] = [

@@ -29,11 +29,7 @@ const POLL_MS = 5000;
 
 /** The page of one task. If the task is deleted, the page keeps showing what it has last seen. */
 export function Task({ id, role, scope }: DetailProps) {
-  const {
-    response: task,
-    error,
-    refresh,
-  } = useQuery('getTask', { params: { id }, query: {} }, POLL_MS);
+  const { response: task, error, refresh } = useQuery('getTask', { params: { id } }, POLL_MS);
   const exists = task !== null && error?.code !== 'taskNotFound';
 
   // Reload the task at each of its events. `live` reports on the connection, and is not needed

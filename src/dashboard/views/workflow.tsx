@@ -32,11 +32,8 @@ const POLL_MS = 2000;
 const MAX_SHOWN_DEPENDENCIES = 10;
 
 export function Workflow({ id, query, scope }: DetailProps) {
-  const {
-    response: workflow,
-    error,
-    refresh,
-  } = useQuery('getWorkflow', { params: { id }, query: {} }, POLL_MS);
+  const params = { id };
+  const { response: workflow, error, refresh } = useQuery('getWorkflow', { params }, POLL_MS);
   const act = useAction(refresh);
 
   if (workflow === null || error?.code === 'workflowNotFound')
@@ -50,7 +47,6 @@ export function Workflow({ id, query, scope }: DetailProps) {
   const { state, canChange, cancelRequested, finishedAt, counts, size, notRetried } = workflow;
   const isFinished = finishedAt !== null;
   const hasTasksToRetry = isFinished && (state !== 'succeeded' || counts.failed > 0);
-  const params = { id };
   // Only a second cancel, after the first has not ended the workflow, uses force.
   const cancelBody = { reason: 'cancelled in the dashboard', force: cancelRequested };
 
@@ -105,11 +101,8 @@ function useGraph(workflow: WorkflowView) {
   const { id, size, array, finishedAt } = workflow;
   const maxAgeMs = array === null ? getGraphMaxAge(size) : 0;
   const everyMs = finishedAt === null ? Math.max(POLL_MS, maxAgeMs) : NO_POLLING;
-  const {
-    response: graph,
-    error,
-    refresh,
-  } = useQuery('getWorkflowGraph', { params: { id } }, everyMs);
+  const params = { id };
+  const { response: graph, error, refresh } = useQuery('getWorkflowGraph', { params }, everyMs);
 
   // A finished workflow's graph is not polled. It is read again only after an error, or if a retry
   // has finished between two polls.
@@ -137,23 +130,18 @@ function Stages({
   const openedStage = stages.find(
     (candidate) => candidate.id === opened && candidate.type !== 'task',
   );
-  const showsAge = graph !== null && isPolledRarely;
+  const age = graph !== null && isPolledRarely && (
+    <>
+      as of <Ago at={graph.at} />
+    </>
+  );
 
   return (
     <>
       {cause !== null && <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} />}
       {finishedAt === null && <Holdup workflow={workflow} />}
       {array === null ? (
-        <Section
-          title="Graph"
-          aside={
-            showsAge ? (
-              <>
-                as of <Ago at={graph.at} />
-              </>
-            ) : undefined
-          }
-        >
+        <Section title="Graph" aside={age}>
           <ErrorMessage error={error} />
           {graph === null && error === null && <p role="status">Loading…</p>}
           {graph !== null && <WorkflowGraphView workflowId={id} stages={stages} opened={opened} />}

@@ -1,6 +1,6 @@
-import { useState } from 'preact/hooks';
+import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';
-import { type AnnotatedPage, readPages, toPieces } from './pages.js';
+import { readPages, toPieces } from './pages.js';
 
 const LINE_FEED = 0x0a;
 /** The browser has this long to begin saving the file. */
@@ -8,81 +8,62 @@ const URL_LIFETIME_MS = 60_000;
 
 /** A button that saves the whole log of a task as a file. */
 export function Download({ id, hasTimes }: { readonly id: string; readonly hasTimes: boolean }) {
-  const [isBusy, setBusy] = useState(false);
-  const [error, setError] = useState<Error | null>(null);
+  const { busy, error, run } = useAction();
 
   const download = async (): Promise<void> => {
-    setBusy(true);
-    setError(null);
-    try {
-      const link = document.createElement('a');
-      link.href = URL.createObjectURL(await readFile(id, hasTimes, new AbortController().signal));
-      link.download = `${id}.log`;
-      link.click();
-      setTimeout(() => URL.revokeObjectURL(link.href), URL_LIFETIME_MS);
-    } catch (thrown) {
-      setError(thrown as Error);
-    }
-    setBusy(false);
+    const link = document.createElement('a');
+    link.href = URL.createObjectURL(await readFile(id, hasTimes));
+    link.download = `${id}.log`;
+    link.click();
+    setTimeout(() => URL.revokeObjectURL(link.href), URL_LIFETIME_MS);
   };
 
   return (
     <>
-      <button type="button" disabled={isBusy} onClick={() => void download()}>
-        {isBusy ? 'Downloading…' : 'Download'}
+      <button type="button" disabled={busy} onClick={() => run(download)}>
+        {busy ? 'Downloading…' : 'Download'}
       </button>
       <ErrorMessage error={error} />
     </>
   );
 }
 
-async function readFile(id: string, hasTimes: boolean, signal: AbortSignal): Promise<Blob> {
-  const formatter = new FileFormatter(hasTimes);
-
+/**
+ * Keeps the exact bytes of the output. With `hasTimes`, each line begins with its time, as in
+ * `quorate logs --timestamps`.
+ */
+async function readFile(id: string, hasTimes: boolean): Promise<Blob> {
+  const pages = readPages(id, { since: null, follow: false }, new AbortController().signal);
   // The browser may keep a Blob on disk, so a large log need not fit into the browser's memory.
   const blobs: Blob[] = [];
-  for await (const page of readPages(id, { since: null, follow: false }, signal))
-    blobs.push(formatter.format(page));
+  let isAtLineStart = true;
 
-  return new Blob(blobs, { type: 'text/plain' });
-}
-
-/**
- * Turns consecutive pages into parts of a file, and keeps the exact bytes of the output. With
- * `hasTimes`, each line begins with its time, as in `quorate logs --timestamps`.
- */
-class FileFormatter {
-  readonly #hasTimes: boolean;
-  #isAtLineStart = true;
-
-  constructor(hasTimes: boolean) {
-    this.#hasTimes = hasTimes;
-  }
-
-  format({ page, notices }: AnnotatedPage): Blob {
+  for await (const { page, notices } of pages) {
     const parts: BlobPart[] = [];
 
     const allNotices = page.missing === null ? notices : [...notices, `--- ${page.missing}`];
     for (const notice of allNotices) {
-      if (!this.#isAtLineStart) parts.push('\n');
+      if (!isAtLineStart) parts.push('\n');
       parts.push(`${notice}\n`);
-      this.#isAtLineStart = true;
+      isAtLineStart = true;
     }
 
     for (const { bytes, time } of toPieces(page)) {
-      const addsTime = this.#hasTimes && time !== null;
+      const addsTime = hasTimes && time !== null;
       let from = 0;
       while (from < bytes.length) {
         const to = addsTime ? findLineEnd(bytes, from) : bytes.length;
-        if (addsTime && this.#isAtLineStart) parts.push(`${new Date(time).toISOString()} `);
+        if (addsTime && isAtLineStart) parts.push(`${new Date(time).toISOString()} `);
         parts.push(bytes.slice(from, to));
-        this.#isAtLineStart = bytes[to - 1] === LINE_FEED;
+        isAtLineStart = bytes[to - 1] === LINE_FEED;
         from = to;
       }
     }
 
-    return new Blob(parts);
+    blobs.push(new Blob(parts));
   }
+
+  return new Blob(blobs, { type: 'text/plain' });
 }
 
 /** The offset after the next line feed, or the end of the bytes if no line feed follows. */

@@ -10,7 +10,7 @@ import { count, LOCAL_ZONE } from '../../text.js';
 import { Section } from '../common.js';
 import { Download } from './download.js';
 import { countOutputLines, type Excerpt, followLog } from './excerpt.js';
-import { type LogFilter, NO_FILTER, toContextFilter } from './filter.js';
+import { NO_FILTER, toContextFilter } from './filter.js';
 import { Lines } from './lines.js';
 
 /** The log is read again once the user has stopped typing for this long. */
@@ -57,7 +57,27 @@ export function Log({ id }: { readonly id: string }) {
   const body = (
     <>
       <div class="log-tools">
-        <FilterFields filter={filter} setFilter={setFilter} />
+        <label>
+          Search
+          <input
+            type="search"
+            value={filter.search}
+            onInput={({ currentTarget }) =>
+              setFilter({ since: filter.since, search: currentTarget.value })
+            }
+          />
+        </label>
+        <label>
+          Since ({LOCAL_ZONE})
+          <input
+            type="datetime-local"
+            step={1}
+            value={filter.since}
+            onInput={({ currentTarget }) =>
+              setFilter({ search: filter.search, since: currentTarget.value })
+            }
+          />
+        </label>
         <div class="buttons">
           <button type="button" aria-pressed={hasTimes} onClick={() => setHasTimes(!hasTimes)}>
             Times
@@ -90,38 +110,6 @@ export function Log({ id }: { readonly id: string }) {
     </Section>
   );
 }
-
-const FilterFields = ({
-  filter,
-  setFilter,
-}: {
-  readonly filter: LogFilter;
-  readonly setFilter: (filter: LogFilter) => void;
-}) => (
-  <>
-    <label>
-      Search
-      <input
-        type="search"
-        value={filter.search}
-        onInput={({ currentTarget }) =>
-          setFilter({ since: filter.since, search: currentTarget.value })
-        }
-      />
-    </label>
-    <label>
-      Since ({LOCAL_ZONE})
-      <input
-        type="datetime-local"
-        step={1}
-        value={filter.since}
-        onInput={({ currentTarget }) =>
-          setFilter({ search: filter.search, since: currentTarget.value })
-        }
-      />
-    </label>
-  </>
-);
 
 /** Tells the user which part of the log is shown. */
 function summarize(excerpt: Excerpt): string {

@@ -3,16 +3,14 @@ import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';
 
-/** The buttons of a queue, for a caller with the role operate. */
-export function QueueActions({
-  queue: { name, paused, postponedUntil, bottleneck },
-  onChange,
-  onEdit,
-}: {
-  readonly queue: QueueView;
+interface Props {
   readonly onChange: () => void;
   readonly onEdit: () => void;
-}) {
+}
+
+/** The buttons of a queue, for a caller with the role operate. */
+export function QueueActions({ queue, onChange, onEdit }: Props & { readonly queue: QueueView }) {
+  const { name, paused, postponedUntil, bottleneck } = queue;
   const action = useAction(onChange);
   const isHeld = paused || postponedUntil !== null;
   const verb = isHeld ? 'Resume' : 'Pause';
@@ -46,12 +44,7 @@ export function GroupActions({
   group: { name: group, pausedAt },
   onChange,
   onEdit,
-}: {
-  readonly queue: string;
-  readonly group: GroupView;
-  readonly onChange: () => void;
-  readonly onEdit: () => void;
-}) {
+}: Props & { readonly queue: string; readonly group: GroupView }) {
   const action = useAction(onChange);
   const isPaused = pausedAt !== undefined;
   const verb = isPaused ? 'Resume' : 'Pause';

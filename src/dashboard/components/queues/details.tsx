@@ -42,14 +42,13 @@ export const Failing = ({ queue: { name, failingSince } }: { readonly queue: Que
     </Section>
   );
 
-/** Why tasks wait, and what would help. Nothing if the queue keeps up. */
-export function Cause({
-  queue,
-  seesNodes,
-}: {
+export interface QueueProps {
   readonly queue: QueueView;
   readonly seesNodes: boolean;
-}) {
+}
+
+/** Why tasks wait, and what would help. Nothing if the queue keeps up. */
+export function Cause({ queue, seesNodes }: QueueProps) {
   const { bottleneck, settings } = queue;
   if (bottleneck == null && !isFull(queue)) return null;
 
@@ -72,11 +71,7 @@ function BottleneckAdvice({
   queue: { name, backlog, oldestDueAgeMs, settings },
   bottleneck: { code, detail, quotaSpentUntil, starvedBy },
   seesNodes,
-}: {
-  readonly queue: QueueView;
-  readonly bottleneck: Bottleneck;
-  readonly seesNodes: boolean;
-}) {
+}: QueueProps & { readonly bottleneck: Bottleneck }) {
   const isQuotaSpent = quotaSpentUntil !== undefined;
   const mayGroupQuotaBeSpent = code === 'perGroup' && isQuota(settings.perGroup.rateLimit);
   const rate = code === 'rateLimit' && !isQuotaSpent ? settings.rateLimit : null;

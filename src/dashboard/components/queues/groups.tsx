@@ -33,7 +33,7 @@ export function Groups({
   const { name: id } = queue;
   const { group, order: wanted } = query;
   const order: GroupOrder = wanted === 'backlog' ? wanted : 'wait';
-  const input = { params: { id }, query: { order, limit: LIMIT, ...(group && { group }) } };
+  const input = { params: { id }, query: { order, limit: LIMIT, group } };
   const { response, error, refresh } = useQuery('listGroups', input, POLL_MS);
   const { groups = [], total = 0 } = response ?? {};
   const linkWith = (changes: Query): string => linkTo(['queues', id], { ...query, ...changes });

@@ -5,7 +5,7 @@ import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.j
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';
-import { Dialog, Field, toNumberOrText } from '../form.js';
+import { Dialog, Field, Form, toNumberOrText } from '../form.js';
 
 /** The text of each input, by the path of its setting. Empty means the default. */
 type Fields = { readonly [path: string]: string };
@@ -64,16 +64,15 @@ export function LimitsDialog({
     return { groupLimits: { [group]: limits } };
   };
 
+  const submit = (): void => {
+    const body = toChanges();
+    if (Object.keys(body).length === 0) dialog.current?.close();
+    else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
+  };
+
   return (
     <Dialog element={dialog} title={`Limits of ${title}`} onClose={onClose}>
-      <form
-        onSubmit={(event) => {
-          event.preventDefault();
-          const body = toChanges();
-          if (Object.keys(body).length === 0) dialog.current?.close();
-          else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
-        }}
-      >
+      <Form act={submit}>
         {group === undefined ? (
           <>
             {renderLimits('The whole queue', '')}
@@ -100,7 +99,7 @@ export function LimitsDialog({
             Save
           </button>
         </div>
-      </form>
+      </Form>
     </Dialog>
   );
 }

@@ -98,9 +98,7 @@ export function QueueTable({
               <td>
                 <QueueStatus queue={queue} />
               </td>
-              {COLUMNS.map((column) => (
-                <Cell key={column.title} column={column} queue={queue} />
-              ))}
+              {COLUMNS.map((column) => renderCell(column, queue))}
               {canOperate && (
                 <td>
                   <QueueActions queue={queue} onChange={onChange} onEdit={() => setEdited(queue)} />
@@ -141,16 +139,13 @@ function useSteadyOrder(queues: readonly QueueView[]) {
 
 const EMPTY_FIGURES = new Set(['0', '0%', NONE]);
 
-/** The CSS class that highlights an alarming figure, or dims an empty figure. */
-function getEmphasis(column: NumberColumn, queue: QueueView, text: string): string {
-  if (column.isAlarming?.(queue)) return 'error';
-  return EMPTY_FIGURES.has(text) ? 'quiet' : '';
-}
-
-function Cell({ column, queue }: { readonly column: NumberColumn; readonly queue: QueueView }) {
-  const text = column.format(queue);
+/** An alarming figure is highlighted, and an empty figure is dimmed. */
+function renderCell({ title, format, isAlarming }: NumberColumn, queue: QueueView) {
+  const text = format(queue);
+  const usualEmphasis = EMPTY_FIGURES.has(text) ? 'quiet' : '';
+  const emphasis = isAlarming?.(queue) ? 'error' : usualEmphasis;
   return (
-    <td class={`number ${getEmphasis(column, queue, text)}`} data-title={column.title}>
+    <td key={title} class={`number ${emphasis}`} data-title={title}>
       {text}
     </td>
   );

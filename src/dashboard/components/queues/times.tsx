@@ -1,9 +1,10 @@
 /** How long the tasks of a queue have recently waited and run, and which tasks ran longest. */
-import type { QueueView } from '../../../protocol/schemas/queues.js';
+
 import type { Percentiles, SlowTask } from '../../../protocol/schemas/times.js';
 import { preciseDuration } from '../../text.js';
 import { Ago, Section, State, TaskLink } from '../common.js';
 import { type Column, nodeColumn, Table } from '../table.js';
+import type { QueueProps } from './details.js';
 import { NONE } from './status.js';
 
 const WINDOW = 'in the last 10 to 15 minutes';
@@ -43,13 +44,7 @@ const listTaskColumns = (seesNodes: boolean): Column<SlowTask>[] => [
   { title: 'Finished', class: 'number', cell: ({ finishedAt }) => <Ago at={finishedAt} /> },
 ];
 
-export function Times({
-  queue: { times, slowest = [] },
-  seesNodes,
-}: {
-  readonly queue: QueueView;
-  readonly seesNodes: boolean;
-}) {
+export function Times({ queue: { times, slowest = [] }, seesNodes }: QueueProps) {
   if (times === undefined || (times.wait ?? times.run) === null) return null;
 
   const rows = [

@@ -150,20 +150,6 @@ export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
   );
 }
 
-function describeDependencies(
-  workflowId: string,
-  stages: readonly WorkflowStage[],
-  { dependsOn }: WorkflowStage,
-): string[] {
-  return dependsOn.map(({ id, on }) => {
-    const other = stageName(
-      workflowId,
-      stages.find((candidate) => candidate.id === id) as WorkflowStage,
-    );
-    return on in ARROW_LABELS ? `${other} (${ARROW_LABELS[on]})` : other;
-  });
-}
-
 function formatSizeOrDuration({ type, size, startedAt, finishedAt }: WorkflowStage): string | null {
   if (type === 'array') return `array of ${count(size)}`;
   if (type === 'group') return `${count(size)} tasks`;
@@ -183,7 +169,10 @@ function Stage({
   const isCollapsed = type !== 'task';
   const detail = formatSizeOrDuration(stage);
 
-  const after = describeDependencies(workflowId, stages, stage);
+  const after = stage.dependsOn.map(({ id, on }) => {
+    const other = stages.find((candidate) => candidate.id === id) as WorkflowStage;
+    return stageName(workflowId, other) + (on in ARROW_LABELS ? ` (${ARROW_LABELS[on]})` : '');
+  });
   const label = [
     `${name}: ${word}`,
     detail,

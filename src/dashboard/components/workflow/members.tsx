@@ -56,11 +56,6 @@ export function Members(props: Props) {
   );
 }
 
-interface Found {
-  readonly tasks: readonly WorkflowTask[];
-  readonly cursor: string | null;
-}
-
 interface ListProps extends Props {
   readonly state: MemberState;
   /** The number of tasks in that state. */
@@ -71,7 +66,7 @@ interface ListProps extends Props {
 function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
   // Each new object causes a read, so Refresh works although it does not change the cursor.
   const [request, setRequest] = useState<{ readonly cursor: string | null }>({ cursor: null });
-  const [found, setFound] = useState<Found | null>(null);
+  const [found, setFound] = useState<{ tasks: WorkflowTask[]; cursor: string | null } | null>(null);
   const [error, setError] = useState<Error | null>(null);
   const isLive = size <= MAX_LIVE_TASKS;
   /** A live list is read again whenever the counts change. */
@@ -86,9 +81,9 @@ function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
       do {
         const query = {
           state,
+          stage,
+          cursor: cursor ?? undefined,
           limit: PAGE_SIZE - tasks.length,
-          ...(stage && { stage }),
-          ...(cursor && { cursor }),
         };
         const page = await callApi('listWorkflowTasks', { params: { id }, query });
         if (!isCurrent) return;

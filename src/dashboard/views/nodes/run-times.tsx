@@ -4,15 +4,6 @@ import { Section, State } from '../../components/common.js';
 import { type Column, Table } from '../../components/table.js';
 import { count, preciseDuration } from '../../text.js';
 
-const numberColumn = (
-  title: string,
-  cell: (row: HandlerRunTime) => string,
-): Column<HandlerRunTime> => ({
-  title,
-  class: 'number',
-  cell,
-});
-
 const COLUMNS: readonly Column<HandlerRunTime>[] = [
   {
     title: 'Handler',
@@ -22,11 +13,13 @@ const COLUMNS: readonly Column<HandlerRunTime>[] = [
       </>
     ),
   },
-  numberColumn('Runs', (row) => count(row.count)),
-  numberColumn('Here', ({ medianMs }) => preciseDuration(medianMs)),
-  numberColumn('Other nodes', ({ peerMedianMs }) =>
-    peerMedianMs === null ? '–' : preciseDuration(peerMedianMs),
-  ),
+  { title: 'Runs', class: 'number', cell: (row) => count(row.count) },
+  { title: 'Here', class: 'number', cell: ({ medianMs }) => preciseDuration(medianMs) },
+  {
+    title: 'Other nodes',
+    class: 'number',
+    cell: ({ peerMedianMs }) => (peerMedianMs === null ? '–' : preciseDuration(peerMedianMs)),
+  },
 ];
 
 /** Compares the node with the other nodes, handler by handler. */

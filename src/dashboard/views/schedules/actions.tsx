@@ -1,17 +1,11 @@
 import { useState } from 'preact/hooks';
-import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import { callApi } from '../../api.js';
 import { ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { linkTo } from '../../router.js';
+import type { Props } from './facts.js';
 
-export function ScheduleActions({
-  schedule,
-  done,
-}: {
-  readonly schedule: ScheduleView;
-  readonly done: () => void;
-}) {
+export function ScheduleActions({ schedule, done }: Props & { readonly done: () => void }) {
   const { id, paused, next } = schedule;
   const [startedId, setStartedId] = useState<string | null>(null);
   const { busy, error, run } = useAction(done);

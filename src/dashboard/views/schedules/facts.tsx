@@ -3,7 +3,7 @@ import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import { State } from '../../components/common.js';
 import { clusterNow, count, duration, formatDateTime, formatDayTime } from '../../text.js';
 
-type Props = { readonly schedule: ScheduleView };
+export type Props = { readonly schedule: ScheduleView };
 
 const OUTCOMES: { readonly [Outcome in RunOutcome]: string } = {
   succeeded: 'succeeded',

@@ -80,11 +80,8 @@ async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promis
 }
 
 /** Polls the schedule's runs, and also reloads them whenever a run begins or ends. */
-export function useRuns(
-  schedule: ScheduleView,
-  which: 'all' | 'failed',
-): { readonly runs: readonly Run[]; readonly error: Error | null } {
-  const [state, setState] = useState<ReturnType<typeof useRuns>>({ runs: [], error: null });
+export function useRuns(schedule: ScheduleView, which: 'all' | 'failed') {
+  const [state, setState] = useState({ runs: [] as Run[], error: null as Error | null });
   const { id, lastTaskId, recentOutcomes, lastSucceededAt } = schedule;
   const refresh = useCallback(
     () =>

@@ -42,8 +42,7 @@ export function TaskButtons({
   const [dependents, setDependents] = useState(0);
 
   const retry = async (abortedSteps?: AbortedStepsChoice): Promise<void> => {
-    const query = abortedSteps === undefined ? {} : { abortedSteps };
-    const response = await callApi('retryTask', { params: { id }, query });
+    const response = await callApi('retryTask', { params: { id }, query: { abortedSteps } });
     setDependents(response.dependents?.length ?? 0);
   };
   const retryDependents = async (): Promise<void> => {
@@ -54,30 +53,23 @@ export function TaskButtons({
   const mayRun = useWorkflowAllowsRun(task);
   const isStuck = task.finishedAt === null && task.stuckAt > 0;
   // The manager has refused a retry, because the user must say what happens to aborted steps.
-  const needsChoice = act.error?.includes(ABORTED_STEPS_FLAG) === true;
+  const needsChoice = act.error?.message.includes(ABORTED_STEPS_FLAG) === true;
 
   const denial = describeDenial(caller, task);
   if (denial !== null)
     return task.state === 'succeeded' ? null : <small class="buttons">{denial}</small>;
 
+  const renderMainButton = (text: string, work: () => Promise<unknown>) => (
+    <button type="button" class="first" disabled={act.busy} onClick={() => act.run(work)}>
+      {text}
+    </button>
+  );
+
   return (
     <>
       <div class="buttons">
-        {mayRun && RUN_NOW.appliesTo(task) && (
-          <button
-            type="button"
-            class="first"
-            disabled={act.busy}
-            onClick={() => act.run(() => runNow(id))}
-          >
-            {RUN_NOW.name}
-          </button>
-        )}
-        {mayRun && RETRY.appliesTo(task) && (
-          <button type="button" class="first" disabled={act.busy} onClick={() => act.run(retry)}>
-            {RETRY.name}
-          </button>
-        )}
+        {mayRun && RUN_NOW.appliesTo(task) && renderMainButton(RUN_NOW.name, () => runNow(id))}
+        {mayRun && RETRY.appliesTo(task) && renderMainButton(RETRY.name, retry)}
         {task.kind === 'job' && task.serviceId === undefined && (
           <SubmitButton caller={caller} task={task} />
         )}

@@ -6,6 +6,7 @@ import { useLayoutEffect, useState } from 'preact/hooks';
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
 import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
 import { UNDO_LABELS } from '../../../model/undo.js';
+import { type Tab, Tabs } from '../../components/common.js';
 import { Choice, Field, Form } from '../../components/form.js';
 import { formatReason, toListFilter, toPendingFilter } from '../../conditions.js';
 import { linkTo, navigate } from '../../router.js';
@@ -30,29 +31,21 @@ const TABS: readonly (readonly [title: string, filter: Filter])[] = [
 ];
 
 /** Links to the most used states, which keep the other filters. */
-export const StateTabs = ({
+export function StateTabs({
   filter,
   countTasks,
 }: {
   readonly filter: Filter;
   readonly countTasks: CountTasks;
-}) => (
-  <nav class="tabs" aria-label="Common lists">
-    {TABS.map(([title, { state, pendingReason }]) => {
-      const total = countTasks(state, pendingReason);
-      const isCurrent = state === filter.state && pendingReason === filter.pendingReason;
-      return (
-        <a
-          key={title}
-          href={linkTo(['tasks'], { ...filter, state, pendingReason })}
-          aria-current={isCurrent ? 'true' : undefined}
-        >
-          {title} {total !== null && <b>{count(total)}</b>}
-        </a>
-      );
-    })}
-  </nav>
-);
+}) {
+  const tabs = TABS.map(([title, { state, pendingReason }]): Tab => {
+    const total = countTasks(state, pendingReason);
+    const text = [`${title} `, total !== null && <b key="total">{count(total)}</b>];
+    const isCurrent = state === filter.state && pendingReason === filter.pendingReason;
+    return [text, linkTo(['tasks'], { ...filter, state, pendingReason }), isCurrent];
+  });
+  return <Tabs class="tabs" aria-label="Common lists" tabs={tabs} />;
+}
 
 const PLACEHOLDERS: Filter = {
   label: 'name=value',

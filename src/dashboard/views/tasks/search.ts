@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { QueryOf, ResponseOf } from '../../../protocol/http.js';
+import type { ResponseOf } from '../../../protocol/http.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, callApi, sleep } from '../../api.js';
+import { type ApiError, type ApiInput, callApi, sleep } from '../../api.js';
 import { untilVisible } from '../../hooks.js';
 import { type Filter, toApiQuery } from './filter.js';
 
@@ -14,7 +14,7 @@ export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
  */
 export async function* scanTasks(
   filter: Filter,
-  getPaging: () => Pick<QueryOf<'listTasks'>, 'order' | 'limit' | 'cursor'>,
+  getPaging: () => ApiInput<'listTasks'>['query'],
   signal: AbortSignal,
 ): AsyncGenerator<TaskPage> {
   const { schedule } = filter;
@@ -48,11 +48,7 @@ async function* fillPage(
 ): AsyncGenerator<TaskPage> {
   // By id, because a task that finishes between two requests is found twice.
   const found = new Map<string, TaskView>();
-  const getPaging = () => ({
-    order: 'newest' as const,
-    limit: PAGE_SIZE - found.size,
-    ...(cursor && { cursor }),
-  });
+  const getPaging = () => ({ order: 'newest' as const, limit: PAGE_SIZE - found.size, cursor });
   for await (const page of scanTasks(filter, getPaging, signal)) {
     for (const task of page.tasks) found.set(task.id, task);
     yield { ...page, tasks: [...found.values()] };

@@ -7,7 +7,8 @@ import { formatFieldProblem } from '../../../protocol/errors.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callApi, callWithRetries, isTransient, type Tries } from '../../api.js';
 import { TaskLink } from '../../components/common.js';
-import { Choice, Dialog, Field } from '../../components/form.js';
+import { Choice, Dialog, Field, Form } from '../../components/form.js';
+import { useAction } from '../../hooks.js';
 import { type Caller, canRunPrograms } from '../../rights.js';
 import { linkTo, navigate } from '../../router.js';
 import { type Draft, EMPTY_DRAFT, invalid, toDraft, toRequest } from './draft.js';
@@ -68,8 +69,7 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
   // Every try from this form has the same id, so that it never creates two tasks.
   const [ownId] = useState(() => createUuid());
   const [controller] = useState(() => new AbortController());
-  const [isBusy, setBusy] = useState(false);
-  const [error, setError] = useState<ApiError | null>(null);
+  const { busy: isBusy, error, run } = useAction();
   /** The existing task that the submit has found instead of creating a new task. */
   const [existingId, setExistingId] = useState<string | null>(null);
   const dialog = useRef<HTMLDialogElement>(null);
@@ -102,16 +102,10 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
     }
   };
 
-  const submit = (event: Event): void => {
-    event.preventDefault();
+  const submit = (): void => {
     if (isBusy) return;
-
-    setBusy(true);
-    setError(null);
     setExistingId(null);
-    send()
-      .catch(setError)
-      .finally(() => setBusy(false));
+    run(send);
   };
 
   return { dialog, ownId, existingId, isBusy, error, submit };
@@ -147,7 +141,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
 
   return (
     <Dialog element={dialog} title={task ? 'Run again' : 'Submit a task'} onClose={onClose}>
-      <form onSubmit={submit}>
+      <Form act={submit}>
         {task !== undefined && <p class="quiet">{describeCopy(task)}</p>}
         {task === undefined && canRunPrograms(caller) && (
           <Choice label="It runs" value={draft.type} titles={TYPES} onChange={set('type')} />
@@ -194,7 +188,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
             </button>
           </div>
         </div>
-      </form>
+      </Form>
     </Dialog>
   );
 }

@@ -106,7 +106,7 @@ function Status({
   caller,
   onChanged,
 }: CellProps & { readonly caller: Caller; readonly onChanged: (task: TaskView) => void }) {
-  const act = useAction(() => {});
+  const act = useAction();
   const error = errorOf(task);
   const summary = useMemo(() => error && summarizeError(error), [error]);
   const { state, finishedAt, cancelRequested } = task;

@@ -2,7 +2,8 @@ import { useEffect, useState } from 'preact/hooks';
 import { getShownAttempt, getShownLimit, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
 import { pluralize } from '../../../model/counts.js';
 import { describeUnusedSignals } from '../../../model/history.js';
-import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.js';
+import { addToSum } from '../../../model/multimap.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { Section } from '../../components/common.js';
 import { listTimes, TimeChart, type TimeRow } from '../../components/time-chart.js';
@@ -19,19 +20,10 @@ const POLL_MS = 30_000;
 const PAGE_SIZE = 100;
 
 /** Reads one page of steps, by default the latest. `id` is null if the task cannot have steps. */
-const readSteps = async ({
-  id,
-  cursor,
-}: {
-  readonly id: string | null;
-  readonly cursor: string | null;
-}) =>
-  id === null
-    ? null
-    : callApi('listCheckpoints', {
-        params: { id },
-        query: { limit: PAGE_SIZE, ...(cursor !== null && { cursor }) },
-      });
+async function readSteps({ id, cursor }: { id: string | null; cursor: string | undefined }) {
+  if (id === null) return null;
+  return callApi('listCheckpoints', { params: { id }, query: { limit: PAGE_SIZE, cursor } });
+}
 
 /** The attempts and steps of a task on one time axis, below the open waits of its handler. */
 export function Timeline({
@@ -43,7 +35,7 @@ export function Timeline({
   readonly exists: boolean;
   readonly caller: Caller;
 }) {
-  const [cursor, setCursor] = useState<string | null>(null);
+  const [cursor, setCursor] = useState<string>();
   const id = exists && handlerOf(task) !== null ? task.id : null;
   const { response, refresh } = useLoader(readSteps, { id, cursor }, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);
@@ -55,7 +47,7 @@ export function Timeline({
     cursor: earlierCursor = null,
   } = response ?? {};
   const hasEarlierSteps = earlierCursor !== null;
-  const hasLaterSteps = cursor !== null;
+  const hasLaterSteps = cursor !== undefined;
 
   const now = task.finishedAt ?? clusterNow();
   const stepRows = checkpoints.map((checkpoint, index) => toStepRow(checkpoint, index, task, now));
@@ -65,7 +57,9 @@ export function Timeline({
   const rows = merge(listAttemptRows(task, now), stepRows).map((row) => clip(row, from, to));
   if (rows.length === 0 && !hasLaterSteps) return null;
 
-  const unused = countUnusedSignals(checkpoints);
+  // These signals have arrived, but no wait has taken them.
+  const unused = new Map<string, number>();
+  for (const { kind, name } of checkpoints) if (kind === 'signal') addToSum(unused, name, 1);
 
   return (
     <Section title="Timeline" aside={summarize(task, finishedSteps, rows)}>
@@ -88,7 +82,7 @@ export function Timeline({
             </button>
           )}
           {hasLaterSteps && (
-            <button type="button" onClick={() => setCursor(null)}>
+            <button type="button" onClick={() => setCursor(undefined)}>
               Latest steps
             </button>
           )}
@@ -96,15 +90,6 @@ export function Timeline({
       )}
     </Section>
   );
-}
-
-/** Counts, by name, the signals that have arrived but that no wait has taken. */
-function countUnusedSignals(checkpoints: readonly CheckpointView[]): Map<string, number> {
-  const counts = new Map<string, number>();
-  for (const { kind, name } of checkpoints) {
-    if (kind === 'signal') counts.set(name, (counts.get(name) ?? 0) + 1);
-  }
-  return counts;
 }
 
 function summarize(task: TaskView, finishedSteps: number, rows: readonly TimeRow[]): string {

@@ -80,19 +80,25 @@ export function findCgroupOf(
   return groups === null || mounts === null ? null : parseCgroupPath(controller, groups, mounts);
 }
 
-/** The lowest limit of a group and its ancestors (bytes, millicores or processes), or Infinity. */
-export function readEffectiveLimit(
+/** The lowest limit of a group and its ancestors, and the innermost group that has this limit. */
+export function findLowestLimit(
   controller: CgroupController,
   { version, mount, directory }: CgroupPath,
-): number {
-  let least = Number.POSITIVE_INFINITY;
-  for (let group = directory; group.startsWith(mount); group = dirname(group))
-    least = Math.min(least, readLimit(controller, version, group));
-  return least;
+): { readonly group: string; readonly limit: number } {
+  let found = { group: directory, limit: Number.POSITIVE_INFINITY };
+  for (let group = directory; group.startsWith(mount); group = dirname(group)) {
+    const limit = readLimit(controller, version, group);
+    if (limit < found.limit) found = { group, limit };
+  }
+  return found;
 }
 
+/** The limit that applies to a group (bytes, millicores or processes), or Infinity. */
+export const readEffectiveLimit = (controller: CgroupController, cgroup: CgroupPath): number =>
+  findLowestLimit(controller, cgroup).limit;
+
 /** The limit of one group, without its ancestors. */
-export function readLimit(controller: CgroupController, version: 1 | 2, group: string): number {
+function readLimit(controller: CgroupController, version: 1 | 2, group: string): number {
   const readFields = (name: string): string[] =>
     (tryReadFile(join(group, name)) ?? '').trim().split(' ');
   // An unlimited resource reads `max` or `-1`, or has no file.

@@ -1,11 +1,11 @@
 import { existsSync, statfsSync } from 'node:fs';
 import { cpus, freemem, totalmem } from 'node:os';
-import { dirname, join, relative, resolve } from 'node:path';
+import { join, relative, resolve } from 'node:path';
 import { getHeapStatistics } from 'node:v8';
 import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/node-usage.js';
 import type { Clock } from '../../shared/clock.js';
 import { tryReadFile } from '../../shared/try-read.js';
-import { type CgroupPath, type findOwnCgroup, readLimit } from './cgroups.js';
+import { type CgroupPath, findLowestLimit, type findOwnCgroup } from './cgroups.js';
 import { withParents } from './directories.js';
 
 /** The kernel counts in ticks, so a shorter time gives no meaningful share. */
@@ -89,23 +89,6 @@ function readMachineCpu(): CpuTimes {
   };
 }
 
-/**
- * Finds the lowest limit among a group and its ancestors, and the innermost group that has this
- * limit. Returns null if there is no limit, or if the limit is more than the machine has.
- */
-function findLimiting(
-  controller: 'memory' | 'cpu',
-  { version, mount, directory }: CgroupPath,
-  machineTotal: number,
-): { readonly group: string; readonly limit: number } | null {
-  let found = { group: directory, limit: Number.POSITIVE_INFINITY };
-  for (let group = directory; group.startsWith(mount); group = dirname(group)) {
-    const limit = readLimit(controller, version, group);
-    if (limit < found.limit) found = { group, limit };
-  }
-  return found.limit <= machineTotal ? found : null;
-}
-
 /** The number in a file of a group, or that after `key` in it. NaN if it is missing. */
 function readCounter(group: string, file: string, key = ''): number {
   const text = tryReadFile(join(group, file)) ?? '';
@@ -115,8 +98,8 @@ function readCounter(group: string, file: string, key = ''): number {
 
 /** The working set, as `kubectl top` shows it, and the limit. Null without a limit. */
 function readGroupMemory(cgroup: CgroupPath): [usedBytes: number, totalBytes: number] | null {
-  const found = findLimiting('memory', cgroup, totalmem());
-  if (found === null) return null;
+  const found = findLowestLimit('memory', cgroup);
+  if (found.limit > totalmem()) return null;
 
   const [file, cache] =
     cgroup.version === 1
@@ -128,8 +111,8 @@ function readGroupMemory(cgroup: CgroupPath): [usedBytes: number, totalBytes: nu
 
 /** Null without a limit. Version 1 counts the time in the separate controller `accounting`. */
 function readGroupCpu(cgroup: CgroupPath, accounting: CgroupPath, clock: Clock): CpuTimes | null {
-  const found = findLimiting('cpu', cgroup, cpus().length * 1000);
-  if (found === null) return null;
+  const found = findLowestLimit('cpu', cgroup);
+  if (found.limit > cpus().length * 1000) return null;
 
   // Version 1 counts nanoseconds, and version 2 counts microseconds.
   const busyMs =

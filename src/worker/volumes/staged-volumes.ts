@@ -14,13 +14,14 @@ const STAGED = /^\.restore-(\d+)-(.+)$/;
  * Such a directory gets its file `id` only when all its data is on the disk.
  */
 export class StagedVolumes {
-  readonly #path: string;
+  /** The directory that has all volumes of the worker. */
+  readonly volumesPath: string;
   readonly #removals: VolumeRemovals;
   /** The attempts of this process that have created such a directory. */
   readonly ownEpochs = new Set<number>();
 
   constructor(volumesPath: string, removals: VolumeRemovals) {
-    this.#path = volumesPath;
+    this.volumesPath = volumesPath;
     this.#removals = removals;
   }
 
@@ -51,7 +52,7 @@ export class StagedVolumes {
     writeGeneration(directory, 0);
     if (cluster !== null) writeMark(directory, 'cluster', cluster);
     syncDirectorySync(directory);
-    syncDirectorySync(this.#path);
+    syncDirectorySync(this.volumesPath);
   }
 
   /** The complete directory of this volume, or null. */
@@ -75,7 +76,7 @@ export class StagedVolumes {
 
   /** Begins to remove one directory. */
   discard(epoch: number, name: string): void {
-    const leftover = join(this.#path, `.tmp-${name}-r${epoch}`);
+    const leftover = join(this.volumesPath, `.tmp-${name}-r${epoch}`);
     fs.renameSync(this.#getPath(epoch, name), leftover);
     this.#removals.begin(leftover);
   }
@@ -83,25 +84,20 @@ export class StagedVolumes {
   /** Whether a directory of this attempt is still being removed. */
   isRemoving(epoch: number): boolean {
     return fs
-      .readdirSync(this.#path)
+      .readdirSync(this.volumesPath)
       .some((name) => name.startsWith('.tmp-') && name.endsWith(`-r${epoch}`));
   }
 
-  /** The directory that has all volumes of the worker. */
-  get volumesPath(): string {
-    return this.#path;
-  }
-
   #getPath(epoch: number, name: string): string {
-    return join(this.#path, `.restore-${epoch}-${name}`);
+    return join(this.volumesPath, `.restore-${epoch}-${name}`);
   }
 
   #list() {
-    if (!fs.existsSync(this.#path)) return [];
-    return fs.readdirSync(this.#path).flatMap((entry) => {
+    if (!fs.existsSync(this.volumesPath)) return [];
+    return fs.readdirSync(this.volumesPath).flatMap((entry) => {
       const [, epoch, name] = STAGED.exec(entry) ?? [];
       if (name === undefined) return [];
-      return { epoch: Number(epoch), name, path: join(this.#path, entry) };
+      return { epoch: Number(epoch), name, path: join(this.volumesPath, entry) };
     });
   }
 }

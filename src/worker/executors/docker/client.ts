@@ -616,10 +616,6 @@ export class DockerClient {
     return this.#request((docker) => docker.getNetwork(name).inspect()).catch(ignoreStatus(404));
   }
 
-  async hasNetwork(name: string): Promise<boolean> {
-    return (await this.inspectNetwork(name)) !== null;
-  }
-
   async createNetwork(options: { Name: string; [field: string]: unknown }): Promise<void> {
     await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
   }

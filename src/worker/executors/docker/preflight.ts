@@ -30,7 +30,7 @@ export async function checkCreated(
   const { Config, Image } = await docker.inspect(id);
 
   const namesNetwork = network && !NETWORK_MODE.test(network);
-  if (namesNetwork && !(await docker.hasNetwork(network)))
+  if (namesNetwork && (await docker.inspectNetwork(network)) === null)
     return codedFailure(
       'networkMissing',
       `the container engine of this node has no network ${network}`,

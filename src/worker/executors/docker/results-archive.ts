@@ -10,6 +10,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
+import type { Headers, Pack } from 'tar-stream';
 import type { ResolvedFile } from '../../resources/attempt-resources.js';
 import { RESULTS_FILE } from '../results.js';
 import {
@@ -40,12 +41,12 @@ export async function putFiles(
 ): Promise<void> {
   if (files.length === 0) return;
 
-  const { default: tar } = await import('tar-stream');
-  const archive = tar.pack();
-  for (const { target, content } of files)
-    archive.entry({ name: target.slice(1), mode: 0o444 }, content);
-  archive.finalize();
-  await docker.extract(id, archive);
+  const entries = files.map(({ target, content }) => ({
+    name: target.slice(1),
+    mode: 0o444,
+    content,
+  }));
+  await docker.extract(id, await packArchive(entries));
 }
 
 /** Puts the results, and a value file that any user can write, into a created container's root. */
@@ -139,3 +140,14 @@ export function getPathStat(archive: Readable): { mode?: number; linkTarget?: st
 
 const isIrregular = (archive: Readable): boolean =>
   ((getPathStat(archive).mode ?? 0) & MODE_TYPE) !== 0;
+
+type Entry = Headers & { readonly content?: string };
+
+/** Returns a finished tar archive. An entry without `content` is empty. */
+export async function packArchive(entries: readonly Entry[]): Promise<Pack> {
+  const { default: tar } = await import('tar-stream');
+  const archive = tar.pack();
+  for (const { content = '', ...header } of entries) archive.entry(header, content);
+  archive.finalize();
+  return archive;
+}

@@ -6,7 +6,7 @@ import { basename, dirname } from 'node:path';
 import type { Mount } from '../../../../model/model.js';
 import type { ResolvedFile } from '../../../resources/attempt-resources.js';
 import type { DockerClient } from '../client.js';
-import { lookUpOwner } from '../results-archive.js';
+import { lookUpOwner, packArchive } from '../results-archive.js';
 import { HELPER_TARGET, type Owner } from './image-files.js';
 import type { VolumeFile } from './volume-files.js';
 
@@ -44,14 +44,12 @@ export async function putFilesWithPermissions(
 ): Promise<void> {
   const owners = await findOwners(docker, id, files);
 
-  const { default: tar } = await import('tar-stream');
   for (const file of files) {
     const { target, content, mode = '0444', owner = '' } = file;
     const isInVolume = 'source' in file;
     const name = isInVolume ? basename(file.source) : target.slice(1);
-    const archive = tar.pack();
-    archive.entry({ name, mode: Number.parseInt(mode, 8), ...owners.get(owner) }, content);
-    archive.finalize();
+    const header = { name, mode: Number.parseInt(mode, 8), ...owners.get(owner) };
+    const archive = await packArchive([{ ...header, content }]);
 
     if (isInVolume) {
       const source = dirname(file.source);

@@ -3,7 +3,7 @@ import { join, relative } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
 import type { DockerClient } from '../client.js';
-import { findUser } from '../results-archive.js';
+import { findUser, packArchive } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';
 import { createParents } from './volume-files.js';
 
@@ -35,10 +35,7 @@ export async function createMountPoints(
     const id = await createWriter(helperMount);
     try {
       await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: helperMount }]);
-      const { default: tar } = await import('tar-stream');
-      const archive = tar.pack();
-      archive.entry({ name, type, ...(await findUser(docker, id)) }, '');
-      archive.finalize();
+      const archive = await packArchive([{ name, type, ...(await findUser(docker, id)) }]);
       await docker.extract(id, archive, HELPER_TARGET);
     } finally {
       await docker.remove(id);

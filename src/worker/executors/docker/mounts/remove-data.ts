@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { DockerClient } from '../client.js';
+import { packArchive } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';
 
 /**
@@ -8,14 +9,7 @@ import { HELPER_TARGET } from './image-files.js';
  * extracts an empty file in the place of the directory, which removes the directory first.
  */
 export async function removeData(docker: DockerClient, volumePath: string): Promise<void> {
-  const { default: tar } = await import('tar-stream');
   const key = createHash('sha256').update(volumePath).digest('hex').slice(0, 16);
-  const packEmptyFile = (name: string) => {
-    const archive = tar.pack();
-    archive.entry({ name }, '');
-    archive.finalize();
-    return archive;
-  };
 
   // The name is the same on every try, so if the worker is killed here, the next try cleans up.
   const name = `quorate-remover-${key}`;
@@ -27,7 +21,7 @@ export async function removeData(docker: DockerClient, volumePath: string): Prom
 
   await cleanUp();
   try {
-    await docker.importImage(image, packEmptyFile(key));
+    await docker.importImage(image, await packArchive([{ name: key }]));
     // Whatever is mounted inside the volume is not its data, and must stay out of the engine's
     // reach.
     const BindOptions = { NonRecursive: true };
@@ -40,7 +34,7 @@ export async function removeData(docker: DockerClient, volumePath: string): Prom
       },
     });
     const { signal } = new AbortController();
-    await docker.extractUntil(id, packEmptyFile('data'), HELPER_TARGET, signal);
+    await docker.extractUntil(id, await packArchive([{ name: 'data' }]), HELPER_TARGET, signal);
   } finally {
     await cleanUp();
   }

@@ -10,7 +10,7 @@ import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
 import type { ResolvedFile } from '../../../resources/attempt-resources.js';
 import type { DockerClient } from '../client.js';
-import { findUser } from '../results-archive.js';
+import { findUser, packArchive } from '../results-archive.js';
 
 export interface VolumeFile extends ResolvedFile {
   /** Its path on this machine. */
@@ -66,15 +66,11 @@ export async function createParents(
   }
   if (missing.size === 0) return;
 
-  const owner = await findUser(docker, id);
-  const { default: tar } = await import('tar-stream');
+  const directory = { type: 'directory', mode: 0o755, ...(await findUser(docker, id)) } as const;
   // Podman writes into a volume only if the archive is extracted there.
   for (const [{ target }, paths] of missing) {
-    const archive = tar.pack();
-    for (const name of new Set(paths))
-      archive.entry({ name, type: 'directory', mode: 0o755, ...owner });
-    archive.finalize();
-    await docker.extract(id, archive, target);
+    const headers = [...new Set(paths)].map((name) => ({ name, ...directory }));
+    await docker.extract(id, await packArchive(headers), target);
   }
 }
 

@@ -5,6 +5,7 @@
 import { chmod, chown, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { DockerUnavailableError } from '../client.js';
+import { packArchive } from '../results-archive.js';
 import {
   type CopyResult,
   HELPER_TARGET,
@@ -82,12 +83,9 @@ async function setByEngine(
   path: string,
   wanted: Permissions,
 ) {
-  const { default: tar } = await import('tar-stream');
   const id = await createHelper({ source: dirname(path), target: HELPER_TARGET, readOnly: false });
   try {
-    const archive = tar.pack();
-    archive.entry({ name: basename(path), type: 'directory', ...wanted });
-    archive.finalize();
+    const archive = await packArchive([{ name: basename(path), type: 'directory', ...wanted }]);
     await docker.extract(id, archive, HELPER_TARGET);
   } finally {
     await docker.remove(id);

@@ -192,18 +192,8 @@ export class ApplicationNetworks {
       network: name,
     };
 
-    const membership = this.#createMembership(member);
-    this.#members.set(membership, member);
-
-    // Forget the warning while the firewall works, so that a later loss is reported again.
-    if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
-    else this.#warnOnce('firewallMissing');
-    return membership;
-  }
-
-  #createMembership(member: Member): NetworkMembership {
     const membership: NetworkMembership = {
-      name: member.network,
+      name,
       aliases: member.aliases,
       address: null,
       prepare: () => this.#enqueue(() => this.#prepare(membership, member)),
@@ -211,6 +201,11 @@ export class ApplicationNetworks {
       setHealthy: (address) => this.#setHealthy(member, address),
       leave: () => this.#leave(membership, member),
     };
+    this.#members.set(membership, member);
+
+    // Forget the warning while the firewall works, so that a later loss is reported again.
+    if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
+    else this.#warnOnce('firewallMissing');
     return membership;
   }
 

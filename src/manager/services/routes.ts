@@ -18,11 +18,12 @@ import { findInvalidText, isHostGranted, type ServiceRoute } from '../../model/r
 import { inScope, type Scope } from '../../model/scope.js';
 import type { Service } from '../../model/service.js';
 import { fieldError } from '../../protocol/errors.js';
+import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { findProxyProblem } from '../alerts/proxy.js';
 import type { Replica } from '../replica/replica.js';
 import type { Caller } from '../shared/roles.js';
-import type { Change } from './diff.js';
 
+type Change = ApplyResult['changes'][number];
 type Warning = NonNullable<Change['warnings']>[number];
 
 /** Throws unless the route is valid, and the caller may use its hosts. */

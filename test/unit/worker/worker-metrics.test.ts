@@ -91,7 +91,7 @@ t.test('a worker that waits to learn its cluster answers probes meanwhile', asyn
   await first.start();
   await first.close();
 
-  const deadAddress = `127.0.0.1:${await freePort()}`;
+  const deadAddress = `http://127.0.0.1:${await freePort()}`;
   const moved = cluster.closing(new Worker({ ...options, managers: [deadAddress], listenMetrics }));
   moved.start().catch(() => {});
   await until(() => moved.metricsPort !== null, 'the worker serves its metrics');

@@ -37,6 +37,19 @@ tests:
         exp_samples: [{ labels: '{code="noFailureTolerance"}', value: 1 }, { labels: '{code="managerSilent"}', value: 1 }]
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: [] }
 
+  - name: an unreachable manager holds neither another alert, nor a warning that had not fired yet
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_raft_is_leader{cluster="c", component="manager", name="m1"}', values: '1x40' }
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="scheduleFailing", subject="s", severity="critical", notify="true"}', values: '1x11 stale' }
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="noFailureTolerance", subject="m2", severity="warning", notify="false"}', values: '_x9 1 stale' }
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="managerSilent", subject="m2", severity="critical", notify="true"}', values: '_x10 1x9' }
+    promql_expr_test:
+      - expr: count by (code) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{ labels: '{code="managerSilent"}', value: 1 }]
+
   - name: no manager answers
     interval: 30s
     input_series:

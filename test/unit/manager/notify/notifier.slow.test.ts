@@ -320,6 +320,23 @@ t.test('a silent manager does not resolve a lack of failure tolerance', async (t
   t.match(cluster.to('ops')[0]?.body, /No further manager may fail/);
 });
 
+t.test('a lack of failure tolerance that names another manager stays open too', async (t) => {
+  const cluster = await NotifyingCluster.open(5);
+  const { sim } = cluster;
+  await cluster.add('more', { include: ['noFailureTolerance'] });
+
+  const [named, other] = sim.followers as [VirtualManager, VirtualManager];
+  cluster.hungDisks.add(named.id).add(other.id);
+  // Only a write lets these managers fall behind.
+  await cluster.setQueue({ concurrency: 1 });
+  await cluster.elapse(120);
+  t.same(cluster.headings('more'), [[`WARNING: noFailureTolerance ${named.config.name}`]]);
+
+  sim.crash(other);
+  await cluster.elapse(420);
+  t.same(cluster.headings('more').slice(1), [[`PROBLEM: managerSilent ${other.config.name}`]]);
+});
+
 t.test('an idle cluster commits nothing for its channels', async (t) => {
   const cluster = await NotifyingCluster.open();
   await cluster.add('watchdog', { format: 'heartbeat' });

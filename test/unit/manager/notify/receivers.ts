@@ -25,6 +25,8 @@ export class NotifyingCluster {
   readonly requests: Received[] = [];
   /** How the receiver of a channel responds. The default is the status 200. */
   readonly responses = new Map<string, Response | 'hangs' | 'refuses'>();
+  /** The ids of the managers whose disks take an hour for each write. */
+  readonly hungDisks = new Set<number>();
   services!: ServiceCluster;
   /** What the tasks do while `skip` lets time pass. */
   everyMinute: (minute: number) => Promise<unknown> = async () => {};
@@ -35,6 +37,7 @@ export class NotifyingCluster {
     const sim = await VirtualCluster.open({
       managers,
       timing,
+      writeMs: (id) => (cluster.hungDisks.has(id) ? 3_600_000 : 1),
       send: (manager) => (target, request, signal) =>
         cluster.#receive(manager, target.url, request.body, signal),
     });

@@ -119,16 +119,6 @@ export function checkTaskItself(
   return missingChoice === null ? null : rejected(id, missingChoice);
 }
 
-/** For a bulk retry, which would otherwise ship an order that somebody has cancelled by force. */
-export function checkForcedCancel({ id, status }: Task): TaskRefusal | null {
-  const undo = status.history?.undo;
-  if (undo?.phase !== 'declared' || !undo.isForced) return null;
-  return rejected(
-    id,
-    `it was cancelled by force, so a bulk retry leaves it out. To undo it: quorate cancel ${id}. To continue it: quorate retry ${id}`,
-  );
-}
-
 /** The tasks that the cluster creates for services and volumes cannot be retried. */
 function checkRetriedKind({ id, options: { kind, serviceId } }: Task): TaskRefusal | null {
   if (kind === 'instance')

@@ -442,7 +442,8 @@ t.test('a schedule runs on request, once for each runId, and keeps its due times
   const run = (runId: string, id = 'nightly') =>
     sim.wait(sim.call(sim.leader, 'triggerSchedule', { params: { id }, body: { runId } }));
 
-  t.same([await run('a'), await run('a')], Array(2).fill({ taskId: 'nightly:manual-a' }));
+  t.same(await run('a'), { id: 'nightly:manual-a', existing: false });
+  t.same(await run('a'), { id: 'nightly:manual-a', existing: true });
   await t.rejects(run('b'), { code: 'uniqueConflict' });
   await t.rejects(run('b', 'other'), { code: 'scheduleNotFound' });
   t.match(await show(sim), { next, submitted: 1, skipped: 0 });

@@ -11,7 +11,7 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
 } from '../../../../cluster/commands/history/given-up.js';
-import { checkForcedCancel, checkTaskItself } from '../../../../cluster/commands/retry-checks.js';
+import { checkTaskItself, rejected } from '../../../../cluster/commands/retry-checks.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
 import type { Reader } from '../../../../cluster/queries/workflows.js';
@@ -127,6 +127,16 @@ function findOwnRefusal(
     checkTaskItself(createReader(selection), task, options) ??
     checkForcedCancel(task);
   return rejection && describeRejection(rejection, { replica, command, caller });
+}
+
+/** Without this check, a bulk retry would ship an order that somebody has cancelled by force. */
+function checkForcedCancel({ id, status }: Task) {
+  const undo = status.history?.undo;
+  if (undo?.phase !== 'declared' || !undo.isForced) return null;
+  return rejected(
+    id,
+    `it was cancelled by force, so a bulk retry leaves it out. To undo it: quorate cancel ${id}. To continue it: quorate retry ${id}`,
+  );
 }
 
 /** Returns why a task must be left out, or null. */

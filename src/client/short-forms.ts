@@ -15,6 +15,13 @@ export type Fields = Readonly<Record<string, unknown>>;
 
 export const COMMAND_EXAMPLE = '[program, argument, ...]';
 
+/** A service has these fields beside `run`, so people try the same in a task. */
+const FIELDS_OF_RUN = [
+  ['image', "run: { type: 'container', image, command }"],
+  ['env', "run: { type: 'exec', argv, env }"],
+  ['cwd', "run: { type: 'exec', argv, cwd }"],
+] as const;
+
 export const isFields = (value: unknown): value is Fields =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
@@ -58,6 +65,10 @@ function checkTaskForm(task: Fields, path: FieldPath): void {
   if (input !== undefined) throw refuse('input', 'it belongs beside the name of a handler');
   if (typeof run === 'string' || (Array.isArray(run) && run.length === 0))
     throw refuse('run', `expected a list of words: write ${COMMAND_EXAMPLE}`);
+
+  if (!Array.isArray(run)) return;
+  for (const [field, longForm] of FIELDS_OF_RUN)
+    if (task[field] !== undefined) throw refuse(field, `it belongs inside run: write ${longForm}`);
 }
 
 /** Converts each task in a workflow, in a schedule, or in the schedules of a manifest. */

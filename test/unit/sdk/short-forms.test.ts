@@ -43,6 +43,9 @@ const CALLS: Record<string, (client: QuorateClient, task: never) => Promise<stri
 const MISTAKES: [task: object, field: string, reason: RegExp][] = [
   [{ name: 'double', run: ['true'] }, 'name', /not both/],
   [{ run: ['true'], input: 1 }, 'input', /beside the name of a handler/],
+  [{ run: ['env'], env: { A: 'b' } }, 'env', /inside run: .*type: 'exec', argv, env/],
+  [{ run: ['pwd'], cwd: '/' }, 'cwd', /inside run: .*type: 'exec', argv, cwd/],
+  [{ run: ['true'], image: 'alpine' }, 'image', /inside run: .*type: 'container', image/],
   [{ run: [] }, 'run', /expected a list of words/],
   [{ run: 'echo hi' }, 'run', /expected a list of words/],
   [{ nmae: 'double', input: 1 }, 'run', /is missing: .* The task has: .*nmae/],

@@ -66,7 +66,7 @@ export const command = (): Command =>
     )
     .option(
       '--file <path>',
-      'submit the tasks in this file, one JSON task per line, in the format of POST /v1/tasks or quorate tasks --json; use - to read stdin. The other flags become defaults for all lines. A .yaml file is submitted as one workflow',
+      'submit the tasks in this file, one JSON task per line, such as {"name":"resize","input":"a.jpg"}, {"run":["echo","hi"]} or a line of quorate tasks --json; use - to read stdin. The other flags become defaults for all lines. A .yaml file is submitted as one workflow',
     )
     .option(
       '--wait',

@@ -28,8 +28,8 @@ const GRACE_MS = 600_000;
 const FILES = {
   // The work lasts until the server has begun to stop.
   'work.sh': 'touch busy; until [ -e stopping ]; do sleep 0.05; done; echo done > result',
-  'server.sh': `trap 'touch stopping; wait $work; echo last; exit' TERM
-    sleep 999 & sh work.sh & work=$!; wait`,
+  'server.sh': `trap 'touch stopping; wait $!; echo last; exit' TERM
+    sleep 999 & sh work.sh & wait`,
   'package.json': '{ "scripts": { "start": "sh server.sh" } }',
   'cluster.cjs': `const cluster = require('cluster'), fs = require('fs');
     if (cluster.isPrimary) {

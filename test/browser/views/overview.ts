@@ -29,7 +29,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 
   t.notMatch(await attention.innerText(), /alerts\.md/);
   await late.getByText('What to do').press('Enter');
-  await late.locator('.runbook code').first().waitFor();
+  await late.getByText('quorate explain ID').waitFor();
   t.notMatch(await late.innerText(), /Level:|`|\]\(/, 'the advice is shown without its markup');
 
   t.equal(await page.title(), 'Overview · demo · Quorate');

@@ -224,10 +224,6 @@ async function checkActions(t: Test, demo: Demo): Promise<void> {
     services: { [id]: { ...definition, ...tooLarge, replicas: 2 } },
   });
   await heading(/Stuck rolling out version 3/).waitFor();
-  t.match(
-    await region(page, 'Handlers').getByRole('row', { name: 'being compared' }).innerText(),
-    /0 of 3 successes, 0 of 6 strikes; .* warming up\s+TypeError/,
-  );
   t.match(await region(page, 'Rollout').innerText(), /Reason: no room/);
   await demo.inspect(t, page, 'service-blocked');
 

@@ -197,11 +197,13 @@ async function checkErrors(t: Test, demo: Demo, show: Show): Promise<void> {
   await button(page, 'Run now').click();
   await untilState(page, 'failed');
   t.match(await section(page, 'Error').innerText(), /fetch failed.*Caused by.*ECONNREFUSED/s);
-  t.notMatch(await page.getByRole('main').innerText(), containing('jobs.js'), 'stacks are folded');
+  // From Node.js 24 on, the error of a failed fetch has no frames, so this frame is from its cause.
+  const frame = containing('afterConnect');
+  t.notMatch(await page.getByRole('main').innerText(), frame, 'stacks are folded');
   t.equal(await section(page, 'Timeline').locator('.error-view').count(), 2);
 
   await section(page, 'Error').getByText('Stack trace').click();
-  t.match(await section(page, 'Error').innerText(), containing('syncCrm'));
+  t.match(await section(page, 'Error').innerText(), frame);
   await section(page, 'Output').getByText('attempt 2').waitFor();
   await demo.inspect(t, page, 'task');
   t.same((await section(page, 'Output').innerText()).match(/attempt \d/g), ['attempt 2']);

@@ -32,6 +32,7 @@ import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers
 import {
   findRolloutWorker,
   getRole,
+  hasBegunOnNew,
   hasOldWorker,
   isRetry,
   type RolloutWorker,
@@ -142,9 +143,12 @@ export function judgeEndedRun(
     .some(({ kind, isPostponed }) => kind === 'backoff' && !isPostponed);
   if (waitsToRetryStep) return;
 
+  // Even incompatible code can continue the histories that it has written itself.
+  const { role, tally } = worker;
+  if (role === 'new' && tally.hasHadMismatch && hasBegunOnNew(state, task)) return;
+
   // Code that always needs a third try would look broken if the third tries of the old version counted.
   const isFirstTry = (): boolean => !isRetry(task) && !hasRetriedStep(context, task);
-  const { role, tally } = worker;
   const changed =
     role === 'new' ? withSuccessOnNew(tally, state.nowMs) : withSuccessOnOld(tally, isFirstTry);
   putTally(context, worker, changed);

@@ -126,6 +126,13 @@ function hasFailedOnOld(state: ClusterState, { startedAt }: Probation, task: Pla
   return (findRolloutWorker(state, task, node)?.role ?? 'old') === 'old';
 }
 
+/** Whether the task has reached its first wait on a worker of the new version. */
+export function hasBegunOnNew(state: ClusterState, task: PlannedTask): boolean {
+  const run = task.status.attempts.find(({ outcome }) => outcome === 'suspended');
+  const node = run && state.nodes.get(run.nodeId);
+  return node !== undefined && findRolloutWorker(state, task, node)?.role === 'new';
+}
+
 /** Whether a task that has failed gets its next try on a new version that has yet to pass. */
 const isRetriedOnNew = (state: ClusterState, worker: RolloutWorker, task: PlannedTask): boolean =>
   isOldBroken(worker.tally) ||

@@ -157,20 +157,38 @@ t.test('a stepMismatch counts after the handler has passed', async (t) => {
   t.same(await fleet.finish(), []);
 });
 
-/*
- * Worse than 0.11.0, which rolled this release back, and failed no workflow. The workflows that have
- * begun on the new version wake before the sixth strike, and their successes pass the handler. Four
- * strikes instead of six, or no pause between the strikes, have the same result.
- */
-t.test('incompatible code whose workflows sleep for 8 s is deployed, and 15 fail', async (t) => {
-  const fleet = await openFleet(t, incompatible(8000));
+// The workflows that have begun on the new version wake before the sixth strike, and succeed there.
+for (const sleepMs of [3000, 8000])
+  t.test(`incompatible code whose workflows sleep for ${sleepMs} ms is rolled back`, async (t) => {
+    const fleet = await openFleet(t, incompatible(sleepMs));
+    fleet.addLoad(3, 'order');
+    await fleet.elapse(5000);
+
+    t.equal(await fleet.rollOut('v2'), 'rolledBack');
+    t.same(await fleet.finish(), []);
+  });
+
+t.test('a good release passes although one workflow has a stepMismatch', async (t) => {
+  const begun = new Set<string>();
+  const order = (_: unknown, { taskId, sleep }: HandlerContext) => {
+    begun.add(taskId);
+    return sleep('pause', 8000);
+  };
+
+  let wakings = 0;
+  const withStray = async (input: unknown, context: HandlerContext) => {
+    const isStray = begun.has(context.taskId) && ++wakings === 1;
+    return isStray ? context.step('pause', works) : order(input, context);
+  };
+
+  const fleet = await openFleet(t, { v1: { order }, v2: { order: withStray } });
   fleet.addLoad(3, 'order');
-  await fleet.elapse(5000);
+  await fleet.elapse(10_000);
 
   t.equal(await fleet.rollOut('v2'), 'complete');
-  const errors = await fleet.finish();
-  t.equal(errors.length, 15, 'they have begun on the last old worker');
-  t.match(errors[0], /'pause' is stored as sleep/);
+  t.ok(fleet.service.probation?.tallies.some(({ hasHadMismatch }) => hasHadMismatch));
+  t.equal(fleet.states['order'], 'passed');
+  t.same(await fleet.finish(), []);
 });
 
 t.test(

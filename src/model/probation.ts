@@ -75,8 +75,6 @@ const NEW_TALLY = {
   strikes: 0,
   /** Whether there has been any strike, even in the warm-up. */
   hasHadStrike: false,
-  /** Whether a run on the new version has failed with a `stepMismatch`. */
-  hasHadMismatch: false,
   /** Set by the first failure. If a later `apply` could move this time, it could cut the wait short. */
   warmUpEndsAt: null as ClusterTime | null,
   latestFailure: null as TaskFailure | null,
@@ -166,7 +164,6 @@ export function withFailureOnNew(
   const failed = {
     ...tally,
     warmUpEndsAt,
-    hasHadMismatch: tally.hasHadMismatch || isMismatch,
     latestFailure: { ...failure, error: failure.error.slice(0, MAX_ERROR_CHARS) },
     pausedUntil: nowMs + (mayBeCold ? WARM_UP_PAUSE_MS : PAUSE_MS),
   };

@@ -158,7 +158,7 @@ t.test('a stepMismatch counts after the handler has passed', async (t) => {
 });
 
 // The workflows that have begun on the new version wake before the sixth strike, and succeed there.
-for (const sleepMs of [3000, 8000])
+for (const sleepMs of [1, 3000, 8000])
   t.test(`incompatible code whose workflows sleep for ${sleepMs} ms is rolled back`, async (t) => {
     const fleet = await openFleet(t, incompatible(sleepMs));
     fleet.addLoad(3, 'order');
@@ -186,7 +186,7 @@ t.test('a good release passes although one workflow has a stepMismatch', async (
   await fleet.elapse(10_000);
 
   t.equal(await fleet.rollOut('v2'), 'complete');
-  t.ok(fleet.service.probation?.tallies.some(({ hasHadMismatch }) => hasHadMismatch));
+  t.ok(wakings > 1);
   t.equal(fleet.states['order'], 'passed');
   t.same(await fleet.finish(), []);
 });

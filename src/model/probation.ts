@@ -75,6 +75,8 @@ const NEW_TALLY = {
   strikes: 0,
   /** Whether there has been any strike, even in the warm-up. */
   hasHadStrike: false,
+  /** True before the first result and after a `stepMismatch`: the versions may be incompatible. */
+  mayBeIncompatible: true,
   /** Set by the first failure. If a later `apply` could move this time, it could cut the wait short. */
   warmUpEndsAt: null as ClusterTime | null,
   latestFailure: null as TaskFailure | null,
@@ -147,7 +149,8 @@ export function withStartOnNew(tally: Tally, run: Run, moment: Moment): Tally {
 }
 
 export function withSuccessOnNew(tally: Tally, nowMs: ClusterTime): Tally {
-  const counted = { ...tally, successes: tally.successes + 1, strikes: 0 };
+  const successes = tally.successes + 1;
+  const counted = { ...tally, successes, strikes: 0, mayBeIncompatible: false };
   const endsWait = !tally.hasHadStrike || hasPassed(counted);
   return endsWait ? { ...counted, waitsUntil: Math.min(tally.waitsUntil, nowMs) } : counted;
 }
@@ -164,6 +167,7 @@ export function withFailureOnNew(
   const failed = {
     ...tally,
     warmUpEndsAt,
+    mayBeIncompatible: isMismatch,
     latestFailure: { ...failure, error: failure.error.slice(0, MAX_ERROR_CHARS) },
     pausedUntil: nowMs + (mayBeCold ? WARM_UP_PAUSE_MS : PAUSE_MS),
   };

@@ -143,9 +143,9 @@ export function judgeEndedRun(
     .some(({ kind, isPostponed }) => kind === 'backoff' && !isPostponed);
   if (waitsToRetryStep) return;
 
-  // Even incompatible code can continue its own histories, so those cannot give the first success.
+  // Even incompatible code can continue the histories that it has written itself.
   const { role, tally } = worker;
-  if (role === 'new' && tally.successes === 0 && hasBegunOnNew(state, task)) return;
+  if (role === 'new' && tally.mayBeIncompatible && hasBegunOnNew(state, task)) return;
 
   // Code that always needs a third try would look broken if the third tries of the old version counted.
   const isFirstTry = (): boolean => !isRetry(task) && !hasRetriedStep(context, task);

@@ -168,6 +168,23 @@ for (const sleepMs of [1, 3000, 8000])
     t.same(await fleet.finish(), []);
   });
 
+t.test('incompatible code is rolled back although the leader changes twice', async (t) => {
+  const fleet = await openFleet(t, incompatible(3000), { managers: 3 });
+  fleet.addLoad(3, 'order');
+  await fleet.elapse(5000);
+  await fleet.begin('v2');
+
+  const countStrikes = () =>
+    fleet.service.probation?.tallies.find(({ isWoken }) => isWoken)?.strikes ?? 0;
+  for (const strikes of [1, 3]) {
+    await fleet.until(() => countStrikes() >= strikes);
+    await fleet.failOver();
+  }
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
 t.test('a good release passes although one workflow has a stepMismatch', async (t) => {
   const begun = new Set<string>();
   const order = (_: unknown, { taskId, sleep }: HandlerContext) => {

@@ -241,6 +241,29 @@ t.test('rule 3: a stepMismatch counts even in the warm-up', async (t) => {
   t.not(rollout.plan().failure, null);
 });
 
+t.test('rule 3: a woken task that began on the new version does not always count', async (t) => {
+  const rollout = Rollout.begin();
+  const wakeOnNew = (beganOn: string) =>
+    rollout.wait(5000).run(rollout.submitWoken(beganOn), 'new');
+  const isOwnSuccessCounted = (): boolean => {
+    const before = rollout.wokenTally.successes;
+    rollout.succeed(wakeOnNew('new'));
+    return rollout.wokenTally.successes > before;
+  };
+
+  t.equal(isOwnSuccessCounted(), false, 'before the first result');
+
+  rollout.succeed(wakeOnNew('old'));
+  t.equal(isOwnSuccessCounted(), true, 'after a task of the old version has succeeded');
+
+  rollout.succeed(rollout.run(rollout.submitWoken('old'), 'old'));
+  rollout.fail(wakeOnNew('old'), MISMATCH);
+  t.equal(isOwnSuccessCounted(), false, 'after a stepMismatch');
+
+  rollout.fail(wakeOnNew('old'), NON_RETRYABLE);
+  t.equal(isOwnSuccessCounted(), true, 'after an ordinary failure');
+});
+
 // --- 4. One task at a time ---
 
 t.test('rule 4: after a failure, the new version gets one task at a time', async (t) => {

@@ -36,6 +36,7 @@ const POLL_MS = 50;
  * right after HEAD_KEY, which every batch writes.
  */
 const UNUSED_KEY = Buffer.concat([HEAD_KEY, Uint8Array.of(0)]);
+const COUNTDOWN_BYTES = 6;
 
 /**
  * Returns the space of deleted records to the file system. Left to itself, LevelDB would do that
@@ -56,6 +57,8 @@ export class Compactor {
    * began.
    */
   readonly #deleted = new Map<string, KeyRange>();
+  #isCompacting = false;
+  #countdown = 2 ** (8 * COUNTDOWN_BYTES);
 
   constructor(database: Compactable, isNew: boolean) {
     this.#database = database;
@@ -72,6 +75,24 @@ export class Compactor {
     if (range === undefined) this.#deleted.set(kind, { first: key, last: key });
     else if (key.compare(range.last) > 0) range.last = key;
     else if (key.compare(range.first) < 0) range.first = key;
+  }
+
+  /**
+   * Returns a key that the next batch must delete, or null if no compaction is running. No record
+   * has this key. It sorts after every record, and before each key that was returned earlier.
+   *
+   * LevelDB compacts level 0 in rounds, and each round rewrites all of level 1. It begins another
+   * round if a new table reaches at least as far as a table of the previous round. Under steady
+   * writes, the rounds would therefore go on, and take longer and longer. With these keys, each new
+   * table ends before the previous table (findings/leveldb-compaction-rounds.sh).
+   */
+  takeCountdownKey(): Buffer | null {
+    if (!this.#isCompacting) return null;
+
+    this.#countdown--;
+    const number = Buffer.alloc(COUNTDOWN_BYTES);
+    number.writeUIntBE(this.#countdown, 0, COUNTDOWN_BYTES);
+    return Buffer.concat([END_KEY, number]);
   }
 
   /** The free space that the next compaction needs: it rewrites levels 0 and 1 together. */
@@ -121,7 +142,14 @@ export class Compactor {
       this.#levelBytes(1) > LEVEL_1_BYTES;
 
     while (this.#isOpen && isBlocked()) await sleep(POLL_MS);
-    if (this.#isOpen) await this.#database.compactRange(first, last);
+    if (!this.#isOpen) return;
+
+    this.#isCompacting = true;
+    try {
+      await this.#database.compactRange(first, last);
+    } finally {
+      this.#isCompacting = false;
+    }
   }
 
   get #isOpen(): boolean {

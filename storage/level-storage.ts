@@ -423,8 +423,11 @@ class LevelDevice implements Device {
   // `level` copies the values immediately, unless the database is still opening. A device is
   // therefore given a database that is already open, and must never reopen it.
   readonly batch = createBatches((operations, sync) => {
-    let written = this.#database.batch(operations, sync ? SYNCED : UNSYNCED);
     const deleted = operations.filter(({ type }) => type === 'del');
+    const countdownKey = this.compactor.takeCountdownKey();
+    if (countdownKey !== null) operations.push({ type: 'del', key: countdownKey });
+
+    let written = this.#database.batch(operations, sync ? SYNCED : UNSYNCED);
     if (deleted.length > 0)
       written = written.then(() => {
         for (const { key } of deleted) this.compactor.recordDeletion(key);

@@ -665,3 +665,37 @@ t.test('a compaction frees values that were deleted within one write buffer', as
     await storage.close();
   }
 });
+
+t.test('a compaction gets past level 0 although large records keep arriving', async (t) => {
+  const directory = join(temporaryFolder(t), 'd');
+  const storage = await open(directory);
+  const largeValue = randomBytes(4 << 20);
+
+  let index = 0;
+  const write = (key: string, value: Buffer | null): Promise<void> => {
+    index++;
+    const log = { hardState: hard(1, 0, index), entries: [entry(index, 1)] };
+    return storage.write(batch({ ...log, applied: meta(index, 1), state: [{ key, value }] }));
+  };
+  const addRecord = () => write(`i/${String(index).padStart(4, '0')}`, largeValue);
+
+  // LevelDB notes each round of a compaction in its file LOG. The last round finds nothing to do.
+  const maxRounds = 4;
+  const listRounds = (): string[] =>
+    readFileSync(join(directory, 'db', 'LOG'), 'latin1').match(/Manual .* level-0 .*(?=\n)/g) ?? [];
+  const isPastLevel0 = (): boolean =>
+    listRounds()
+      .slice(0, maxRounds)
+      .some((line) => line.endsWith('will stop at (end)'));
+
+  await write('i/', largeValue);
+  for (let count = 0; count < 6; count++) await addRecord();
+  await write('i/', null);
+
+  const compaction = storage.compactor.run();
+  while (!isPastLevel0() && listRounds().length < maxRounds) await addRecord();
+  t.ok(isPastLevel0());
+
+  await compaction;
+  await storage.close();
+});

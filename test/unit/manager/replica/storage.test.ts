@@ -149,36 +149,27 @@ t.test(
       raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
-    const ids = Array.from({ length: 5 }, (_, index) => `t${index}`);
-    const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+    const cancel = (id: string) =>
+      sim.wait(sim.call(sim.leader, 'cancelTask', { params: { id }, body: {} }));
+
+    // The first 64 tasks fill a pack, which the follower must read from its disk.
+    const ids = Array.from({ length: 65 }, (_, index) => `t${index}`);
     await sim.wait(
       sim.call(sim.leader, 'submitTasks', {
         body: [...ids, 'awaited'].map((id) => ({ id, run: { type: 'handler', name: 'x' } })),
       }),
     );
-    await sim.until(() => sim.leader.replica.state.counts.assigned === 6, 'assigned');
+    for (const id of ids) await cancel(id);
+    await sim.until(
+      () => late.replica.state.revision === sim.leader.replica.state.revision,
+      'it follows',
+    );
+    await sim.wait(late.replica.flush());
 
-    const assigned = [
-      ...(sim.leader.replica.state.nodes.get('n1' as never)?.assigned.values() ?? []),
-    ];
-    const finish = (id: string, epoch: number) =>
-      sim.wait(sim.report(sim.leader, 'n1', session, [succeeded(id, epoch)]));
-    const awaited = assigned.pop();
-    t.equal(awaited?.id, 'awaited');
-    for (const task of assigned) {
-      const { epoch } = task.status;
-      await finish(task.id, epoch);
-      await sim.until(
-        () => late.replica.state.revision === sim.leader.replica.state.revision,
-        'it follows',
-      );
-      // Here each task is in its own record; on the leader they share one.
-      await sim.wait(late.replica.flush());
-    }
-
-    // While the follower is down, the last task finishes and the log is compacted.
+    // While the follower is down, that pack is purged, the last task ends, and the log is compacted.
     sim.crash(late);
-    await finish('awaited', awaited?.status.epoch as number);
+    await sim.wait(sim.call(sim.leader, 'purgeTasks', { body: { olderThan: 0 } }));
+    await cancel('awaited');
     for (let round = 0; round < 20; round += 1) {
       const body = Array.from({ length: 20 }, (_, index) => ({
         id: `r${round}-${index}`,
@@ -225,10 +216,10 @@ t.test(
     await sim.elapse(50);
 
     (finishLoading as unknown as () => void)();
-    for (const response of responses) t.equal((await sim.wait(response)).state, 'succeeded');
+    for (const response of responses) t.equal(await sim.codeOf(response), 'taskNotFound');
     t.equal(
       (await sim.wait(longPoll)).state,
-      'succeeded',
+      'cancelled',
       'a wait that ended meanwhile is answered from the new state',
     );
     t.equal(late.replica.stats.snapshots.installed, 1);

@@ -15,6 +15,7 @@ import type { AssignmentUpdate, RegisterBody } from '../../protocol/schemas/work
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { ControllerName } from '../shared/config.js';
 import type { DiskLevel } from '../shared/disk-space.js';
+import { Arrivals } from './arrivals.js';
 import { BulkChanges } from './bulk-changes.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
@@ -125,6 +126,7 @@ export class Leadership implements ControllerContext {
   readonly startedAt: MonotonicTime;
   /** The leases by which this leader decides that a node is lost. */
   readonly liveness: Liveness;
+  readonly arrivals = new Arrivals();
   readonly waitingMachines = new WaitingMachines();
   /** The streams through which connected workers get their assignments. */
   readonly watches: Watches;
@@ -310,6 +312,7 @@ export class Leadership implements ControllerContext {
 
   #nodeRemoved(nodeId: NodeId): void {
     this.nodeFailures.remove(nodeId);
+    this.arrivals.end(nodeId);
     this.registeredNodes.delete(nodeId);
     this.#forgetWorker(nodeId);
     this.handlerHistory.update(nodeId, undefined, this.host.state.nowMs);
@@ -368,6 +371,7 @@ export class Leadership implements ControllerContext {
     const nowMs = this.host.clock.nowMs();
     this.liveness.recordHeartbeat(nodeId, session, nowMs);
     const watch = this.watches.open(nodeId, session, nowMs);
+    this.arrivals.end(nodeId);
     // The node's worker can receive assignments now.
     this.placement.wake(nodeId);
     this.#iterateSoon();

@@ -132,7 +132,8 @@ export const RegisterBodySchema = Type.Object({
    * Identifies the worker's process, as KEY.START or KEY.START.BOOT:
    *
    * - KEY stays the same over restarts of the worker. The registration is rejected (nodeConflict)
-   *   if a connected worker with another key serves the node.
+   *   if a connected worker with another key serves the node. If that worker has only just
+   *   registered, the response has a Retry-After header.
    * - START is new each time that the worker starts.
    * - BOOT identifies the boot of the machine, so that tasks are not blamed for a reboot. A worker
    *   with the same KEY and another BOOT must wait (nodeConflict) until the node has fallen silent.

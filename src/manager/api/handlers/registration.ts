@@ -40,6 +40,7 @@ const MAX_NODE_BYTES = 4 << 20;
 const REBOOT_SILENCE = 0.9;
 /** A worker that must wait asks again after one or two times this pause. */
 const MAX_RETRY_AFTER_MS = 1000;
+const ARRIVAL_RETRY_AFTER_MS = 100;
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
@@ -82,25 +83,34 @@ export function requireClaimable(replica: Replica, { nodeId, credential }: Regis
 }
 
 /**
- * Prepares the first registration of a worker process. Throws if another worker is still connected
- * for the node. Returns the commands that release the assignments which the previous process never
- * received, so that those tasks do not lose an attempt.
+ * Prepares the first registration of a worker process. Throws if another worker is connected for
+ * the node, or is about to connect. Returns the commands that release the assignments which the
+ * previous process never received, so that those tasks do not lose an attempt.
  */
 export function takeOverNode(
-  replica: Replica,
+  { replica, clock }: HandlersOptions,
   { nodeId, incarnation }: RegisterCommand,
 ): readonly Command[] {
   const node = replica.state.nodes.get(nodeId);
-  if (node === undefined || node.incarnation === incarnation) return [];
+  if (node?.incarnation === incarnation) return [];
 
   const leadership = requireLeadership(replica);
   // The leader has a watch (a stream of assignments) for each connected worker.
-  if (hasOtherWorker(node, incarnation) && leadership.watches.get(nodeId) !== undefined)
+  const isConnected = node !== undefined && leadership.watches.get(nodeId) !== undefined;
+  if (isConnected && hasOtherWorker(node, incarnation))
     throw new QuorateError(
       'nodeConflict',
       `another connected worker serves node ${nodeId}: register under another id`,
     );
-  return leadership.releaseUnsent(node.id);
+
+  if (!leadership.arrivals.begin(nodeId, incarnation, clock.nowMs()))
+    throw new QuorateError(
+      'nodeConflict',
+      `another worker is just registering as node ${nodeId}: try again in a moment`,
+      ARRIVAL_RETRY_AFTER_MS,
+    );
+
+  return node === undefined ? [] : leadership.releaseUnsent(nodeId);
 }
 
 /** Whether a different worker serves the node, as opposed to an earlier process of this worker. */

@@ -135,7 +135,7 @@ export function workerHandlers(options: HandlersOptions) {
 
       requireClaimable(replica, command);
       if (isNewProcess) requireOnlyMachine(options, body);
-      const releases = isNewProcess ? takeOverNode(replica, command) : [];
+      const releases = isNewProcess ? takeOverNode(options, command) : [];
 
       let reply = isNewProcess ? undefined : await resumeWithoutWrite(replica, command);
       if (reply === undefined) {

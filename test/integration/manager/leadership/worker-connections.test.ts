@@ -112,6 +112,29 @@ t.test(
   },
 );
 
+t.test('of two workers that register at once, the second waits for the first', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const register = (id: string, incarnation: string) =>
+    sim.register(sim.leader, id, { incarnation, reads: false });
+  const getError = (id: string, incarnation: string) =>
+    sim.wait(register(id, incarnation).catch((error: unknown) => error));
+  const mustWait = { code: 'nodeConflict', retryAfterMs: Number };
+
+  const first = register('n1', 'first.1');
+  t.match(await getError('n1', 'second.1'), mustWait, 'before the commit');
+  await sim.wait(first);
+  t.match(await getError('n1', 'second.1'), mustWait, 'before the first worker has connected');
+
+  const { session } = await sim.wait(register('n1', 'first.2'));
+  await connectWorker(sim.leader, 'n1', session).next();
+  t.match(await getError('n1', 'second.1'), { code: 'nodeConflict', retryAfterMs: null });
+
+  await sim.wait(register('n2', 'dies.1'));
+  await t.resolves(sim.wait(register('n2', 'keyless')), 'a worker without a key does not wait');
+  await sim.elapse(5000);
+  await t.resolves(sim.wait(register('n2', 'second.1')), 'the first worker has never connected');
+});
+
 t.test('a worker that leaves is removed, but a draining node is remembered', async (t) => {
   const sim = await VirtualCluster.open();
   const { leader } = sim;

@@ -85,6 +85,8 @@ t.test("no worker gets an agent's node", async (t) => {
 t.test('an agent that succeeds a worker owns the name', async (t) => {
   const { cluster, register, agent, worker } = await open();
   await register(worker, 'chosen', 'earlier', { agent: false });
+  // The leader gives that worker five seconds to connect.
+  await cluster.elapse(5000);
   await register(agent, 'chosen', 'own', { agent: true });
   t.equal(cluster.state.access.nodeOwners.get('chosen' as NodeId)?.token.id, 'agent');
 });

@@ -2,9 +2,9 @@
 # classic-level 3.0.0 (LevelDB 1.20): while a bulk load is running, compactRange() for a single key rewrites the newly loaded data again and again.
 #
 # Expected: compactRange() compacts the tables that hold the range at the time of the call, once.
-# Happens:  a load writes 160 MiB in ascending order, and updates a counter in each batch. A compaction of that counter alone takes five or more rounds in level 0, and each round rewrites what the earlier rounds have written. The call returns normally, and no data is lost.
-# Why:      after a round, LevelDB continues from the last key of a table that it has just compacted, even if that key lies beyond the range. Each new table has both the counter and a higher key, so it still counts as overlapping. Meanwhile the manual compaction takes the place of the automatic compactions that would shrink level 1.
-# What to do: compact between loads. Or let each batch delete an unused key that sorts after all data and before the previous such key, which limits the rounds.
+# Happens:  a load writes 160 MiB in ascending order, and rewrites the key `head` in each batch. A compaction of that key alone takes five or more rounds in level 0, and each round rewrites what the earlier rounds have written. The call returns normally, and no data is lost.
+# Why:      after a round, LevelDB continues from the last key of a table that it has just compacted, even if that key lies beyond the range. Each new table has both `head` and a higher key, so that table still seems to overlap the rest of the range. Meanwhile the manual compaction takes the place of the automatic compactions that would shrink level 1.
+# What to do: compact between loads. Or let each batch delete an unused key that sorts after all data, and count those keys down: `~999`, `~998`, and so on. The compaction then needs only one or two rounds.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -24,11 +24,11 @@ async function countRounds(name, listExtraOperations) {
   let compaction;
   for (let number = 100; number < 140; number++) {
     await db.batch([
-      { type: 'put', key: 'counter', value: Buffer.from(String(number)) },
+      { type: 'put', key: 'head', value: Buffer.from(String(number)) },
       { type: 'put', key: `record/${number}`, value },
       ...listExtraOperations(number),
     ]);
-    if (number === 108) compaction = db.compactRange('counter', 'counter');
+    if (number === 108) compaction = db.compactRange('head', 'head');
   }
   await compaction;
   await db.close();

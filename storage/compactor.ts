@@ -81,10 +81,11 @@ export class Compactor {
    * Returns a key that the next batch must delete, or null if no compaction is running. No record
    * has this key. It sorts after every record, and before each key that was returned earlier.
    *
-   * LevelDB compacts level 0 in rounds, and each round rewrites all of level 1. It begins another
-   * round if a new table reaches at least as far as a table of the previous round. Under steady
-   * writes, the rounds would therefore go on, and take longer and longer. With these keys, each new
-   * table ends before the previous table (findings/leveldb-compaction-rounds.sh).
+   * LevelDB compacts level 0 in rounds, and each round rewrites all of level 1. If the last key of a
+   * new table is at least as high as the key at which the previous round has stopped, LevelDB begins
+   * another round. Under steady heavy writes, that is always the case. A countdown key gives each new
+   * table a lower last key than the previous table has, so the rounds stop
+   * (findings/leveldb-compaction-rounds.sh).
    */
   takeCountdownKey(): Buffer | null {
     if (!this.#isCompacting) return null;

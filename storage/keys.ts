@@ -9,6 +9,7 @@ import type { LogIndex } from '../raft/ids.js';
  * | `i` | the identity and the format version, written once at first boot |
  * | `l` index(8) | a log entry (record.ts) |
  * | `s` generation(4) key(UTF-8) | a record of the state machine; only the head's generation is live |
+ * | `~` countdown(6) | none: each batch deletes such a key while a compaction runs (compactor.ts) |
  */
 export const FORMAT_VERSION = 7;
 
@@ -20,7 +21,7 @@ const STATE_PREFIX_BYTES = 5;
 
 export const HEAD_KEY: Uint8Array = Buffer.from('h');
 export const IDENTITY_KEY: Uint8Array = Buffer.from('i');
-/** This key sorts after every key in the table above. */
+/** This key sorts after every record. */
 export const END_KEY: Uint8Array = Buffer.from('~');
 
 export const MAX_GENERATION = 0xffff_ffff;
@@ -75,5 +76,6 @@ export function describeKey(key: Uint8Array): string {
     return `state record ${JSON.stringify(parseStateKey(key))} (generation ${parseGeneration(key)})`;
   if (key.byteLength === 1 && key[0] === HEAD_KEY[0]) return 'head record';
   if (key.byteLength === 1 && key[0] === IDENTITY_KEY[0]) return 'identity record';
+  if (key[0] === END_KEY[0]) return 'last record';
   return `record 0x${Buffer.from(key).toString('hex')}`;
 }

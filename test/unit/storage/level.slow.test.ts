@@ -668,34 +668,34 @@ t.test('a compaction frees values that were deleted within one write buffer', as
 
 t.test('a compaction gets past level 0 although large records keep arriving', async (t) => {
   const directory = join(temporaryFolder(t), 'd');
-  const storage = await open(directory);
-  const largeValue = randomBytes(4 << 20);
-
+  let storage = await open(directory);
   let index = 0;
-  const write = (key: string, value: Buffer | null): Promise<void> => {
+  const addRecord = (value: Buffer): Promise<void> => {
     index++;
     const log = { hardState: hard(1, 0, index), entries: [entry(index, 1)] };
-    return storage.write(batch({ ...log, applied: meta(index, 1), state: [{ key, value }] }));
+    const state = [{ key: `i/${String(index).padStart(4, '0')}`, value }];
+    return storage.write(batch({ ...log, applied: meta(index, 1), state }));
   };
-  const addRecord = () => write(`i/${String(index).padStart(4, '0')}`, largeValue);
 
-  // LevelDB notes each round of a compaction in its file LOG. The last round finds nothing to do.
-  const maxRounds = 4;
-  const listRounds = (): string[] =>
+  // A start moves the last writes into level 0, and marks all keys for the next compaction.
+  await addRecord(randomBytes(24 << 20));
+  await storage.close();
+  storage = await open(directory);
+
+  // LevelDB's file LOG has a line for each round, and a last line when no table is left.
+  const listLines = (): string[] =>
     readFileSync(join(directory, 'db', 'LOG'), 'latin1').match(/Manual .* level-0 .*(?=\n)/g) ?? [];
-  const isPastLevel0 = (): boolean =>
-    listRounds()
-      .slice(0, maxRounds)
-      .some((line) => line.endsWith('will stop at (end)'));
-
-  await write('i/', largeValue);
-  for (let count = 0; count < 6; count++) await addRecord();
-  await write('i/', null);
+  const findLastLine = (): number => listLines().findIndex((line) => line.endsWith('(end)'));
+  const maxRounds = 3;
+  const isUndecided = (): boolean => findLastLine() === -1 && listLines().length <= maxRounds;
 
   const compaction = storage.compactor.run();
-  while (!isPastLevel0() && listRounds().length < maxRounds) await addRecord();
-  t.ok(isPastLevel0());
-
+  const value = randomBytes(4 << 20);
+  while (isUndecided() && index < 200) await addRecord(value);
   await compaction;
   await storage.close();
+
+  // Each line before the last line stands for a round.
+  const rounds = findLastLine();
+  t.ok(rounds >= 1 && rounds <= maxRounds, `${rounds} rounds`);
 });

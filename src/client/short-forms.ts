@@ -54,6 +54,9 @@ function checkTaskForm(task: Fields, path: FieldPath): void {
   const refuse = (field: string, reason: string) =>
     fieldError([...path, field], reason, path.length === 0 ? 'task' : '');
 
+  // BullMQ and pg-boss use this name.
+  if (task['data'] !== undefined) throw refuse('data', 'unknown field; did you mean input?');
+
   if (run === undefined) {
     if (name !== undefined) return;
     const advice = `write ${COMMAND_EXAMPLE}, or give a handler's name instead`;

@@ -50,6 +50,7 @@ const MISTAKES: [task: object, field: string, reason: RegExp][] = [
   [{ run: 'echo hi' }, 'run', /expected a list of words/],
   [{ nmae: 'double', input: 1 }, 'run', /is missing: .* The task has: .*nmae/],
   [{ name: 'other', inptu: 1 }, 'inptu', /unknown field/],
+  [{ name: 'double', data: 1 }, 'data', /did you mean input/],
   [{ handler: 'double' }, 'run', /give a handler's name/],
 ];
 

@@ -84,9 +84,11 @@ t.test("no worker gets an agent's node", async (t) => {
 
 t.test('an agent that succeeds a worker owns the name', async (t) => {
   const { cluster, register, agent, worker } = await open();
-  await register(worker, 'chosen', 'earlier', { agent: false });
-  // The leader gives that worker five seconds to connect.
-  await cluster.elapse(5000);
+  const { session } = await register(worker, 'chosen', 'earlier', { agent: false });
+  // That worker connects, and its process then ends.
+  await cluster.sim.watch(cluster.sim.leader, 'chosen', session);
+  cluster.sim.leader.replica.leadership?.watches.get('chosen' as NodeId)?.close();
+
   await register(agent, 'chosen', 'own', { agent: true });
   t.equal(cluster.state.access.nodeOwners.get('chosen' as NodeId)?.token.id, 'agent');
 });

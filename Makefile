@@ -128,7 +128,7 @@ bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from be
 	done
 	@rm -rf .out/base
 
-pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and try the package (docs/internals/releasing.md)
+pack: $(NODE_MODULES) ## compile from scratch, write quorate-cluster-VERSION.tgz, and try the package (docs/internals/releasing.md)
 	@test -z "$$(git status --porcelain)" || { echo 'error: there are uncommitted changes; commit them first' >&2; exit 2; }
 	@grep -qxF "## $$(node -p 'require("./package.json").version')" CHANGELOG.md || { echo 'error: CHANGELOG.md has no section for the version in package.json' >&2; exit 2; }
 	rm -rf dist

@@ -1,5 +1,5 @@
 /**
- * A replicated counter on `quorate/raft` alone: three servers in this process, each with a log of
+ * A replicated counter on `quorate-cluster/raft` alone: three servers in this process, each with a log of
  * its own. The network and the disks are arrays in memory, so nothing survives the process: a real
  * shell writes `effects.writes` to a disk with one fsync before it says `persisted`
  * (raft/README.md, "What the shell must do"). It never compacts its log, so there is nothing to

@@ -1,4 +1,4 @@
-/** The package `quorate/raft`: a Raft core without I/O. See raft/README.md. */
+/** The package `quorate-cluster/raft`: a Raft core without I/O. See raft/README.md. */
 
 export {
   CODEC_VERSION,

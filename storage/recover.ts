@@ -433,24 +433,12 @@ async function findOldestRecord(device: Device, head: Head): Promise<number> {
   return head.base.index + 1;
 }
 
-/** A backup omits the secrets unless the cluster has a recovery key, so that key comes first. */
-const HOW_TO_MOVE_OLD_DATA = [
-  'To keep the data, move it with a backup.',
-  '(1) Start Quorate 0.11.0 again. Put your recovery key into the file recovery-key. If you have none, run `quorate backup key --recovery-key-file recovery-key`.',
-  '(2) Still with 0.11.0, run `quorate pause`, let the running tasks finish, and run `quorate backup cluster.backup`.',
-  '(3) Stop all managers, and install this release. On one manager, run `quorate restore cluster.backup --take-over --replace --recovery-key-file recovery-key --data-dir DIR --name NAME`.',
-  '(4) Start that manager and the workers with this release, and run `quorate resume`.',
-  '(5) On each other manager, run `quorate join ADDRESS --rejoin --data-dir DIR`, and start that manager.',
-  'If your application calls startAgent, leave out `--name`, and add `--managers DIR` to the commands of steps 1, 2 and 4.',
-  'See docs/operations/upgrade.md#from-a-clone-of-0110',
-].join('\n');
-
 /** Throws `dataTooOld` or `formatVersion` unless this build reads directories of that version. */
 export function checkFormatVersion(version = 0): void {
   if (version < FORMAT_VERSION)
     throw new StorageError(
       'dataTooOld',
-      `The data directory was written by a release before 0.12.0, and this release cannot read it. Nothing was changed. ${HOW_TO_MOVE_OLD_DATA}`,
+      'The data directory was written by a release before 0.12.0, and this release cannot read it. Nothing was changed. To keep the data, make a backup with Quorate 0.11.0, restore that backup with 0.12.0, and then upgrade to this release. See docs/operations/upgrade.md#from-a-clone-of-0110',
     );
   if (version !== FORMAT_VERSION)
     throw new StorageError(

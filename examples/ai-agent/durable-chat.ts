@@ -42,7 +42,7 @@ import {
   SuspendedError,
   type TaskView,
   toTaskId,
-} from 'quorate';
+} from 'quorate-cluster';
 import { z } from 'zod';
 
 const MAX_TURNS = 20;

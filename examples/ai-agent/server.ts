@@ -6,8 +6,8 @@ import { build } from 'esbuild';
 import { type Context, Hono } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
 import { getCookie, setCookie } from 'hono/cookie';
-import { QuorateClient, QuorateError } from 'quorate';
-import { startAgent } from 'quorate/agent';
+import { QuorateClient, QuorateError } from 'quorate-cluster';
+import { startAgent } from 'quorate-cluster/agent';
 import { type ChatClient, createChatRoutes } from './durable-chat.ts';
 import handlers from './handlers.ts';
 

@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { defineHandlers } from 'quorate';
+import { defineHandlers } from 'quorate-cluster';
 
 // It connects as the variables PGHOST, PGUSER and so on say.
 const pool = new pg.Pool();

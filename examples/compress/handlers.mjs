@@ -5,7 +5,7 @@ import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { createGunzip, createGzip } from 'node:zlib';
-import { NonRetryableError } from 'quorate/worker';
+import { NonRetryableError } from 'quorate-cluster/worker';
 
 /** The bytes of all files below these directories, in a fixed order. */
 async function* readAll(directories) {

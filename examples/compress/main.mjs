@@ -2,7 +2,7 @@
 // node main.mjs PROJECT OUTPUT_DIRECTORY
 import { existsSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { QuorateClient } from 'quorate/client';
+import { QuorateClient } from 'quorate-cluster/client';
 
 const [project, output] = process.argv.slice(2).map((path) => resolve(path));
 const { packages } = JSON.parse(readFileSync(resolve(project, 'package-lock.json'), 'utf8'));

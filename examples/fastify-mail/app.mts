@@ -1,5 +1,5 @@
 import Fastify from 'fastify';
-import { defineHandlers, type QuorateClient } from 'quorate';
+import { defineHandlers, type QuorateClient } from 'quorate-cluster';
 
 /** A provider that ignores a second mail with the same key, as most do. */
 export type SendMail = (mail: { to: string; text: string; key: string }) => Promise<void>;

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { createTestCluster } from 'quorate/testing';
+import { createTestCluster } from 'quorate-cluster/testing';
 import { createApp, createHandlers } from './app.mjs';
 
 test('each address gets one mail, and ten leave in a minute', async (t) => {

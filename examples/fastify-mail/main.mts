@@ -1,4 +1,4 @@
-import { QuorateClient, Worker } from 'quorate';
+import { QuorateClient, Worker } from 'quorate-cluster';
 import { createApp, createHandlers, type MailHandlers } from './app.mjs';
 
 const managers = (process.env.QUORATE_MANAGERS ?? 'http://127.0.0.1:7101').split(',');

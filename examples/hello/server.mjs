@@ -1,6 +1,6 @@
 // GET /?name=Ada runs the handler `greet` on a worker, and responds with its result.
 import { createServer } from 'node:http';
-import { QuorateClient } from 'quorate/client';
+import { QuorateClient } from 'quorate-cluster/client';
 
 const client = new QuorateClient({
   managers: process.env.QUORATE_MANAGERS.split(','),

@@ -1,6 +1,6 @@
 import { Injectable, Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { defineHandlers, QuorateClient } from 'quorate';
+import { defineHandlers, QuorateClient } from 'quorate-cluster';
 import { QuorateModule } from './quorate.module';
 
 @Injectable()

@@ -8,7 +8,7 @@ import {
   type OnApplicationShutdown,
   type OnModuleDestroy,
 } from '@nestjs/common';
-import { type Handlers, QuorateClient, Worker } from 'quorate';
+import { type Handlers, QuorateClient, Worker } from 'quorate-cluster';
 
 export interface QuorateModuleOptions extends Pick<ModuleMetadata, 'imports'> {
   managers: string[];

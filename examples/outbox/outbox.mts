@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { deserialize, serialize } from 'node:v8';
-import type { Handlers, QuorateClient, TypedTaskRequest } from 'quorate';
+import type { Handlers, QuorateClient, TypedTaskRequest } from 'quorate-cluster';
 
 /** A pool, connection or transaction of PostgreSQL. */
 export interface Database {

@@ -1,6 +1,6 @@
 // PUT /orders/ID stores an order, and queues its receipt. After an error it can be repeated.
 import { createServer } from 'node:http';
-import { QuorateClient } from 'quorate/client';
+import { QuorateClient } from 'quorate-cluster/client';
 import { execute } from './database.mjs';
 
 const client = new QuorateClient({

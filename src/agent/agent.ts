@@ -1,6 +1,6 @@
 /*
  * An agent is a manager in a thread (thread.ts), and a worker beside it. This is the main thread's
- * side, for both the command `quorate agent` and the library `quorate/agent`. It starts the thread,
+ * side, for both the command `quorate agent` and the library `quorate-cluster/agent`. It starts the thread,
  * waits until the manager serves, and then starts the worker. They stop in the reverse order.
  */
 

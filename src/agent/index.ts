@@ -1,4 +1,4 @@
-/** `quorate/agent`: a whole installation inside an application (docs/operations/agent.md). */
+/** `quorate-cluster/agent`: a whole installation inside an application (docs/operations/agent.md). */
 import { QuorateClient } from '../client/quorate-client.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { WorkerCloseOptions } from '../worker/options.js';

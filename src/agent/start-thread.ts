@@ -8,7 +8,10 @@ import { packageRoot } from '../shared/package.js';
 /** False if an application's bundler has moved this code out of its package. */
 function isInstalled(): boolean {
   try {
-    return JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8')).name === 'quorate';
+    return (
+      JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8')).name ===
+      'quorate-cluster'
+    );
   } catch {
     return false;
   }
@@ -18,9 +21,9 @@ function isInstalled(): boolean {
 export function startManagerThread(options: WorkerOptions): Thread {
   if (!isInstalled())
     throw new ConfigError(
-      "quorate/agent cannot be bundled, because it loads the manager's files and a native addon. " +
-        'Install quorate beside the bundle, and leave it external: --external:quorate/agent for ' +
-        "esbuild, `externals` for webpack, or serverExternalPackages: ['quorate'] for Next.js",
+      "quorate-cluster/agent cannot be bundled, because it loads the manager's files and a native addon. " +
+        'Install quorate beside the bundle, and leave it external: --external:quorate-cluster/agent for ' +
+        "esbuild, `externals` for webpack, or serverExternalPackages: ['quorate-cluster'] for Next.js",
     );
   // The storage's native addon must not be unloaded when the thread ends.
   holdAddon();

@@ -21,7 +21,7 @@ const write = (name: string, text: string): void => writeFileSync(`dist/lib/${na
 const { version, dependencies, peerDependencies } = JSON.parse(read('package.json'));
 const INSTALLED = Object.keys({ ...dependencies, ...peerDependencies });
 
-/** The modules that applications can import, such as `quorate/client`. */
+/** The modules that applications can import, such as `quorate-cluster/client`. */
 const ENTRIES: Record<string, string> = {
   index: 'src/index.js',
   client: 'src/client/index.js',

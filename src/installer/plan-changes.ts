@@ -329,7 +329,7 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
     cluster.version.number < OLDEST_VERSION.number &&
     !isOlderRelease(version, VERSIONS.releases.at(-1) as string)
   )
-    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data with a backup: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
+    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data through 0.12.0: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
 
   const voters = cluster.managers.filter(isVoter);
   const unreachedVoters = voters.filter(({ name }) => !isReached(situation, name));

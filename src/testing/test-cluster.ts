@@ -1,5 +1,5 @@
 /*
- * `quorate/testing`: the real manager and workers in one thread, on a clock that the test moves.
+ * `quorate-cluster/testing`: the real manager and workers in one thread, on a clock that the test moves.
  * `advance('1h')` repeats two steps. It lets the cluster *settle*, by running the leader's
  * controllers and waiting for busy handlers until nothing changes. Then it moves the clock to the
  * next time at which something is due. A handler is *busy* unless it waits for that clock.

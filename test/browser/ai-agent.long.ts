@@ -30,7 +30,7 @@ const LINES = [
 ];
 const TEXT = LINES.join('\n');
 /** The names that a block of a guide may use without declaring them. */
-const BLOCK_PRELUDE = `import { defineHandlers, type QuorateClient } from 'quorate';
+const BLOCK_PRELUDE = `import { defineHandlers, type QuorateClient } from 'quorate-cluster';
 declare const client: QuorateClient;
 declare const id: string;`;
 

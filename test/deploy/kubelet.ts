@@ -25,7 +25,7 @@ const HANDLERS = `import { setTimeout as delay } from 'node:timers/promises';
 export default { wait: (ms, { signal }) => delay(ms, null, { signal }) };`;
 /** Submits tasks until its input ends. Then it prints their number, if all have succeeded. */
 const LOAD = `import { setTimeout as delay } from 'node:timers/promises';
-import { QuorateClient } from 'quorate';
+import { QuorateClient } from 'quorate-cluster';
 const client = new QuorateClient({ managers: [process.argv[2]], token: process.argv[3] });
 const ids = [];
 for (process.stdin.resume(); !process.stdin.readableEnded; await delay(500))

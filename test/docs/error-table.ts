@@ -540,8 +540,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   dataTooOld: [
     'startup',
-    'The data directory was written by a release before 0.12.0, or the backup was made by a release before 0.11.0. The data has not been changed',
-    '[Move the data with a backup of 0.11.0](../operations/upgrade.md#from-a-clone-of-0110)',
+    'The data directory or the backup was written by a release before 0.12.0. The data has not been changed',
+    '[Move the data through 0.12.0](../operations/upgrade.md#from-a-clone-of-0110)',
   ],
   applyFailed: [
     'startup',

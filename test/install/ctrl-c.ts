@@ -14,7 +14,7 @@ import type { Test } from '../exact-tap.js';
 const MAX_TRIES = 20;
 
 const APPLICATION = `import { setTimeout as pause } from 'node:timers/promises';
-import { Worker } from 'quorate/worker';
+import { Worker } from 'quorate-cluster/worker';
 
 const managers = process.argv.slice(2);
 await new Worker({ managers, dataDir: './ctrl-c', handlers: { work() {} } }).start();

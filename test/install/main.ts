@@ -72,7 +72,8 @@ async function expect(
 }
 
 async function useWith(bin: string, project: string): Promise<void> {
-  const entryPoints = "import 'quorate/client'; import 'quorate/worker'; import 'quorate/raft';";
+  const entryPoints =
+    "import 'quorate-cluster/client'; import 'quorate-cluster/worker'; import 'quorate-cluster/raft';";
   await expect(
     'imports',
     start(bin, project, 'node', '--input-type=module', '-e', entryPoints),
@@ -144,7 +145,7 @@ async function usePython(bin: string, project: string): Promise<void> {
 
   writeFileSync(
     join(project, 'app.mjs'),
-    `import { startAgent } from 'quorate/agent';
+    `import { startAgent } from 'quorate-cluster/agent';
 const handlers = new URL('tasks.py', import.meta.url);
 const { client, close } = await startAgent({ dataDir: 'data', handlers, worker: { python: process.argv[2] } });
 console.log(await client.run('double', 21));

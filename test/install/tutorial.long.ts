@@ -112,6 +112,6 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
   await dev.stop('SIGINT');
   t.notOk(existsSync(data), 'the data of the managers is deleted');
   await start(next('sh')).finish();
-  t.same(readdirSync(home), ['quorate-0.12.0.tgz']);
+  t.same(readdirSync(home), ['quorate-cluster-0.13.0.tgz']);
   t.same(blocks, [], 'every block was used');
 });

@@ -33,12 +33,12 @@ await runInBed(async (bed) => {
       const store = await startStore(t, 'minio', { host: '192.0.2.254' });
       const env = { ...bed.env, ...store.env, ...installGlobally(join(bed.home, 'global')) };
       const run = (command: string): Promise<string> => runScript(command, bed.home, env);
-      packBuild(join(bed.home, `quorate-${packageVersion()}.tgz`));
+      packBuild(join(bed.home, `quorate-cluster-${packageVersion()}.tgz`));
       writeFileSync(join(bed.home, 'secrets.env'), SECRETS);
 
       // Take the commands of the numbered sections. `installGlobally` has stood in for the first.
       const [install, copy = '', ...commands] = getCommands(/^\d/);
-      t.equal(install, `npm install --global ./quorate-${packageVersion()}.tgz`);
+      t.equal(install, `npm install --global ./quorate-cluster-${packageVersion()}.tgz`);
       await run(copy);
       editFile(join(bed.home, 'cluster.yaml'), (text) =>
         `node: ${process.execPath}\n${text}`

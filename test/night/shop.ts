@@ -118,7 +118,7 @@ export class Shop {
     this.#pebble = await startPebble(owner, this.#record, home, OUTSIDE);
 
     const [install = '', create = ''] = getScripts('Start a cluster');
-    const packed = `quorate-${packageVersion()}.tgz`;
+    const packed = `quorate-cluster-${packageVersion()}.tgz`;
     copyFileSync(join('/srv/home', packed), join(home, packed));
     await this.run(install.replace(/^npm install.*/, ''), '.');
     const { to, endpoint } = this.#store.address;

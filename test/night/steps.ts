@@ -120,7 +120,9 @@ async function upgrade(shop: Shop): Promise<Record<string, Readings>> {
     oldProcesses.set(machine, await readInvocationId(machine, 'quorate-*'));
 
   await shop.run(`cp ${NEXT_PACKAGE} ..`);
-  shop.editClusterFile((text) => text.replace(`quorate-${packageVersion()}`, 'quorate-next'));
+  shop.editClusterFile((text) =>
+    text.replace(`quorate-cluster-${packageVersion()}`, 'quorate-next'),
+  );
   await shop.type('quorate cluster apply cluster.yaml');
 
   const replaced: Record<string, Readings> = {};

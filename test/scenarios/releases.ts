@@ -1,7 +1,7 @@
 /**
  * Deploys releases of the application `shop` on the `ServiceCluster` of the build that is being
  * measured. That cluster has a real manager and fake nodes, and unlike the cluster of
- * `quorate/testing`, it can run migrations. A scenario describes what its programs do.
+ * `quorate-cluster/testing`, it can run migrations. A scenario describes what its programs do.
  */
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';

@@ -141,21 +141,21 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       const start = `-C $OUTSIDE node ${folder}/${file}`;
       await run(build);
       await assert.rejects(run(start), NOT_EXTERNAL);
-      await expectOk(`${build} --external:quorate/agent`, start);
+      await expectOk(`${build} --external:quorate-cluster/agent`, start);
     }
   },
 
   async 'agent-bundlers'() {
     const folder = linkPackage('bundlers');
     await expectOk(
-      `ncc build agent.mjs --no-cache -e quorate/agent -o ${folder}/ncc`,
+      `ncc build agent.mjs --no-cache -e quorate-cluster/agent -o ${folder}/ncc`,
       `-C $OUTSIDE node ${folder}/ncc/index.mjs`,
     );
 
     const start = `-C $OUTSIDE node ${folder}/main.js`;
     await run(writeWebpack('./agent.mjs', folder));
     await assert.rejects(run(start), NOT_EXTERNAL);
-    const externals = { 'quorate/agent': 'commonjs quorate/agent' };
+    const externals = { 'quorate-cluster/agent': 'commonjs quorate-cluster/agent' };
     await expectOk(writeWebpack('./agent.mjs', folder, externals), start);
   },
 

@@ -1,4 +1,4 @@
-import { defineHandlers } from 'quorate';
+import { defineHandlers } from 'quorate-cluster';
 
 export default defineHandlers({
   greet: (name: string, { log }) => {

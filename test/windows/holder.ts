@@ -1,6 +1,6 @@
 /** An application that leaves a suspended task in the given directory, and runs until it is killed. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { startAgent } from 'quorate/agent';
+import { startAgent } from 'quorate-cluster/agent';
 import handlers from './handlers.js';
 
 const { client } = await startAgent({ dataDir: process.argv[2] as string, handlers });

@@ -182,7 +182,7 @@ export interface FinishedHeader {
   readonly members: number[];
   /** Hashes by which lists find the tasks (state/pack-header.ts). */
   readonly hashes: number[];
-  /** The same for groups and nodes. Null if unknown, as it can be in a bridged backup. */
+  /** The same for groups and nodes. Null if unknown, as in a pack from before 0.12.0. */
   shortHashes: string | null;
 }
 

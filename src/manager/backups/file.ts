@@ -2,7 +2,6 @@ import { createHash } from 'node:crypto';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
 import { replaceFile } from '../../../storage/files.js';
-import { isBridged, refuseOlderBackup } from './bridge.js';
 import { ChecksumVerifier, encodeTrailer, TRAILER_BYTES } from './checksum.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
 import { openPlainFile } from './plain-file.js';
@@ -191,8 +190,12 @@ export async function readBackupHeader(
 
 function parseHeader(path: string, line: string): BackupHeader {
   const header = JSON.parse(line) as BackupHeader;
-  refuseOlderBackup(path, header);
-  if (header.format !== BACKUP_FORMAT && !isBridged(header))
+  if (header.format < BACKUP_FORMAT)
+    throw new BackupError(
+      'dataTooOld',
+      `${path} was made by Quorate ${header.version}, and this release cannot read it. Nothing was changed. Restore a backup of 0.11.0 with Quorate 0.12.0, and then upgrade to this release. See docs/operations/upgrade.md#from-a-clone-of-0110`,
+    );
+  if (header.format !== BACKUP_FORMAT)
     throw new BackupError(
       'backupFormat',
       `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it`,

@@ -29,7 +29,6 @@ import type { WallTime } from '../../model/time.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, randomString, uuidBytes } from '../../shared/random.js';
-import { convertBridgedRecord, isBridged } from '../backups/bridge.js';
 import type { Backup } from '../backups/file.js';
 import { BackupError, type BackupHeader } from '../backups/header.js';
 import {
@@ -227,13 +226,11 @@ export function planTimeline(
   });
 
   const { filter, mapValue, commands, findings } = createRecordEditor(options);
-  const convertAndMap = (key: string, value: Uint8Array): Uint8Array =>
-    mapValue(key, isBridged(backup.header) ? convertBridgedRecord(key, value) : value);
   const newTerm = term(meta.term + 1);
   const restoredFrom = takeOver === undefined ? originId : undefined;
   const state: InitialState = {
     meta,
-    source: { clusterId: originId, filter, mapValue: convertAndMap },
+    source: { clusterId: originId, filter, mapValue },
     chunks: backup.chunks(),
     // This is called after all chunks have passed through `filter`, so `commands` is complete.
     createWrite: () => ({

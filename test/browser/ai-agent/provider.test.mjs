@@ -10,7 +10,7 @@ import { test } from 'node:test';
 import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
 import { DefaultChatTransport, readUIMessageStream, simulateReadableStream } from 'ai';
 import { MockLanguageModelV4 } from 'ai/test';
-import { createTestCluster } from 'quorate/testing';
+import { createTestCluster } from 'quorate-cluster/testing';
 import { z } from 'zod';
 import { createChatHandlers, createChatRoutes } from './durable-chat.ts';
 import { sendStream } from './guide.ts';

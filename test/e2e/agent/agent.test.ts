@@ -1,4 +1,4 @@
-/** `quorate agent` and `quorate/agent`, and the commands of docs/operations/agent.md. */
+/** `quorate agent` and `quorate-cluster/agent`, and the commands of docs/operations/agent.md. */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {

@@ -22,7 +22,7 @@ const QUICK = { minHealthyTime: '2s' };
 const PATIENT = { minHealthyTime: '1m' };
 
 const toTypeScript = (name: string, body: string): string => `
-import { defineHandlers } from 'quorate';
+import { defineHandlers } from 'quorate-cluster';
 export default defineHandlers({ ${name}: async (order, { step, sleep }) => { ${body} } });
 `;
 

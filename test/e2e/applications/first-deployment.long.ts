@@ -108,7 +108,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
 
     // `getCommands` selects the guide's commands by their heading. Step 1 creates the project.
     await runGuideCommand(getCommands(/^1/)[1] as string);
-    packBuild(join(project, `quorate-${packageVersion()}.tgz`));
+    packBuild(join(project, `quorate-cluster-${packageVersion()}.tgz`));
     writeFileSync(join(project, 'secrets.env'), SECRETS);
     editFile(join(project, 'hello.yaml'), (text) =>
       text

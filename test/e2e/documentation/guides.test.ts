@@ -24,10 +24,10 @@ const getExamples = (document: string): [string, string][] =>
 /** Declarations that the other blocks assume from the surrounding text. */
 const AROUND = `
 import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
-import type { QuorateClient as Client, Worker as AnyWorker, TypedTaskRequest as Request, StandardSchema as Standard } from 'quorate';
+import type { QuorateClient as Client, Worker as AnyWorker, TypedTaskRequest as Request, StandardSchema as Standard } from 'quorate-cluster';
 import type { jobs as theirs } from './programs/jobs.js';
 declare global {
-  const { defineHandlers, QuorateClient }: typeof import('quorate');
+  const { defineHandlers, QuorateClient }: typeof import('quorate-cluster');
   const { Value }: typeof import('typebox/value');
   type Static<Schema extends AnySchema> = StaticOf<Schema>;
   type TSchema = AnySchema;
@@ -56,7 +56,7 @@ const getFragments = (document: string): string[] =>
     ),
   ].map(
     ([, text = '']) =>
-      `${text.includes('import ') ? '' : "import { Worker } from 'quorate';\n"}${text}export {};\n`,
+      `${text.includes('import ') ? '' : "import { Worker } from 'quorate-cluster';\n"}${text}export {};\n`,
   );
 
 interface Ended {

@@ -41,8 +41,6 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/operations\/alerts.md, (noLeader|managerSilent|stateDiverged|disksFull|queueLate):/,
   'run by test/e2e/recovery/way-back.test.ts':
     /^docs\/operations\/runbook.md, (A command cannot be applied|A controller fails):/,
-  'they need a cluster of 0.11.0; test/fixtures/bridge.test.ts runs the restore':
-    /^docs\/operations\/upgrade.md, From a clone of 0.11.0:/,
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
   'run by test/install/readme.long.ts':

@@ -27,7 +27,7 @@ const blocksIn = (...languages: string[]): Block[] =>
 
 /** Defines the names that fragments take for granted, and runs one fragment. */
 const RUNNER = `
-import * as quorate from 'quorate';
+import * as quorate from 'quorate-cluster';
 import { Value } from 'typebox/value';
 import jobs from './handlers.js';
 

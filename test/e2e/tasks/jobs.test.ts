@@ -8,7 +8,7 @@ import {
   type StandardSchema,
   TaskFailedError,
   Worker,
-} from 'quorate';
+} from 'quorate-cluster';
 import { type Static, type TSchema, Type } from 'typebox';
 import { Value } from 'typebox/value';
 import * as v from 'valibot';

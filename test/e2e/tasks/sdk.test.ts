@@ -57,7 +57,7 @@ t.test(
     // each signal. It also prints the native modules that it has loaded, of which there must be
     // none.
     const program = `
-    const { QuorateClient, Worker } = require('quorate');
+    const { QuorateClient, Worker } = require('quorate-cluster');
     const managers = ${JSON.stringify(managers)};
     const worker = new Worker({ managers, dataDir: null, handlers: { late: () => 'still serving' } });
     worker.start().then(() => {

@@ -1,7 +1,7 @@
 // Runs a task on an embedded agent, finds it again after a restart, and prints `ok`.
 import assert from 'node:assert';
-import { TaskFailedError } from 'quorate';
-import { startAgent } from 'quorate/agent';
+import { TaskFailedError } from 'quorate-cluster';
+import { startAgent } from 'quorate-cluster/agent';
 
 async function main() {
   const options = {

@@ -1,6 +1,6 @@
 // Runs a task on a worker of its own, and prints `ok`. The bundlers and runtimes all get this file.
 import assert from 'node:assert';
-import { QuorateClient, TaskFailedError, Worker } from 'quorate';
+import { QuorateClient, TaskFailedError, Worker } from 'quorate-cluster';
 
 async function main() {
   const managers = [process.env.QUORATE_MANAGERS];

@@ -2,7 +2,7 @@
 import assert from 'node:assert';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import { QuorateClient, Worker } from 'quorate';
+import { QuorateClient, Worker } from 'quorate-cluster';
 
 const managers = [process.env.QUORATE_MANAGERS];
 const dockerHost = `${process.env.QUORATE_DATA_DIR}/engine.sock`;

@@ -1,6 +1,6 @@
-import { defineHandlers, QuorateClient } from 'quorate';
-import { startAgent } from 'quorate/agent';
-import { createTestCluster } from 'quorate/testing';
+import { defineHandlers, QuorateClient } from 'quorate-cluster';
+import { startAgent } from 'quorate-cluster/agent';
+import { createTestCluster } from 'quorate-cluster/testing';
 
 const handlers = defineHandlers({ double: (number: number) => number * 2 });
 

@@ -1,1 +1,1 @@
-require('./runner-cases.cjs')({ test, expect, timers: jest, ...require('quorate'), ...require('quorate/testing') });
+require('./runner-cases.cjs')({ test, expect, timers: jest, ...require('quorate-cluster'), ...require('quorate-cluster/testing') });

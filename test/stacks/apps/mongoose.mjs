@@ -1,7 +1,7 @@
 // A step returns documents of Mongoose. `hydrate` makes them as a query does, without a server.
 import assert from 'node:assert/strict';
 import mongoose from 'mongoose';
-import { createTestCluster } from 'quorate/testing';
+import { createTestCluster } from 'quorate-cluster/testing';
 
 const schema = new mongoose.Schema({
   nickname: String,

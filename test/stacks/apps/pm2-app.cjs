@@ -2,7 +2,7 @@
 const { appendFileSync } = require('node:fs');
 const { createServer } = require('node:http');
 const { setTimeout } = require('node:timers/promises');
-const { startAgent } = require('quorate/agent');
+const { startAgent } = require('quorate-cluster/agent');
 
 const write = (kind, text) => appendFileSync(process.env.LEDGER, `${kind} ${process.pid} ${text}\n`);
 let isStopping = false;

@@ -1,4 +1,4 @@
-import { withMiddleware } from 'quorate';
+import { withMiddleware } from 'quorate-cluster';
 
 export default withMiddleware((_, __, next) => next({ text: 'from middleware' })).defineHandlers({
   threaded: { run: (_, { text }) => text },

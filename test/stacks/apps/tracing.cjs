@@ -3,9 +3,9 @@ const { once } = require('node:events');
 const { SpanStatusCode } = require('@opentelemetry/api');
 const { HttpInstrumentation } = require('@opentelemetry/instrumentation-http');
 const { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } = require('@opentelemetry/sdk-trace-node');
-const { PostponeError, QuorateClient, Worker, withMiddleware } = require('quorate');
-const { traceAttempts, traceSubmits } = require('quorate/opentelemetry');
-const { createTestCluster } = require('quorate/testing');
+const { PostponeError, QuorateClient, Worker, withMiddleware } = require('quorate-cluster');
+const { traceAttempts, traceSubmits } = require('quorate-cluster/opentelemetry');
+const { createTestCluster } = require('quorate-cluster/testing');
 
 const exporter = new InMemorySpanExporter();
 const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });

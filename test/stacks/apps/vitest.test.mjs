@@ -1,5 +1,5 @@
-import { QuorateClient, Worker } from 'quorate';
-import { createTestCluster } from 'quorate/testing';
+import { QuorateClient, Worker } from 'quorate-cluster';
+import { createTestCluster } from 'quorate-cluster/testing';
 import { expect, test, vi } from 'vitest';
 import cases from './runner-cases.cjs';
 

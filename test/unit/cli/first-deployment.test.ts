@@ -33,7 +33,7 @@ t.test('the examples name the packed file of this release', async (t) => {
   ])
     t.match(
       readFileSync(join(packageRoot(), 'examples', file), 'utf8'),
-      containing(`quorate-${packageVersion()}.tgz`),
+      containing(`quorate-cluster-${packageVersion()}.tgz`),
       file,
     );
 });

@@ -18,7 +18,7 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
   await t.rejects(
     load(
       'a.mjs',
-      "import { defineHandlers } from 'quorate/worker';\nexport default defineHandlers({});\n",
+      "import { defineHandlers } from 'quorate-cluster/worker';\nexport default defineHandlers({});\n",
     ),
     {
       message: /Cannot find package 'quorate'.*\. Run npm install quorate in .*quorate-handlers-/,

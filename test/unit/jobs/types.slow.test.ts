@@ -13,7 +13,7 @@ import { packageRoot } from '../../support/package-root.js';
  * error.
  */
 const SNIPPETS = `
-import { batched, defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
+import { batched, defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate-cluster';
 import type { ModelMessage, UIMessage } from 'ai';
 import * as v from 'valibot';
 import { z } from 'zod';

@@ -1,4 +1,4 @@
-/** What the SDK promises, on `quorate/testing` (testing.test.ts) and a real cluster (e2e/tasks/sdk.test.ts). */
+/** What the SDK promises, on `quorate-cluster/testing` (testing.test.ts) and a real cluster (e2e/tasks/sdk.test.ts). */
 
 import { z } from 'zod';
 import {

@@ -1,4 +1,4 @@
-/** Steps, waits and children (docs/guides/steps.md), through the SDK and the API, on `quorate/testing`. */
+/** Steps, waits and children (docs/guides/steps.md), through the SDK and the API, on `quorate-cluster/testing`. */
 import { AsyncResource } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import {

@@ -1,4 +1,4 @@
-/** The test cluster of `quorate/testing`: its virtual clock, and the faults that it can inject. */
+/** The test cluster of `quorate-cluster/testing`: its virtual clock, and the faults that it can inject. */
 import { readFile } from 'node:fs/promises';
 import type { Handlers } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';

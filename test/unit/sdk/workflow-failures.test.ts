@@ -1,5 +1,5 @@
 /**
- * What workflows do when things fail, through the SDK and the API, on `quorate/testing`.
+ * What workflows do when things fail, through the SDK and the API, on `quorate-cluster/testing`.
  *
  * The member `a` of the workflow `w` has the id `w:a`, and element 1 of the array `a` is `a:1`.
  */

@@ -17,7 +17,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
   const handlers = loaded.default;
   const isObject = typeof handlers === 'object' && handlers !== null;
   if (!isObject || !Object.values(handlers).every(isHandler))
-    throw new Error('its default export is not defineHandlers({...}) of quorate/worker');
+    throw new Error('its default export is not defineHandlers({...}) of quorate-cluster/worker');
   return handlers as Handlers;
 }
 

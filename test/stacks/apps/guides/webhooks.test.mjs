@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
-import { createTestCluster } from 'quorate/testing';
+import { createTestCluster } from 'quorate-cluster/testing';
 import { sendWebhook } from './send.mjs';
 import handlers from './webhooks.mjs';
 

@@ -4,7 +4,7 @@ import { EventEmitter, once } from 'node:events';
 import { test } from 'node:test';
 import type { DynamicModule } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { QuorateClient, Worker } from 'quorate';
+import { QuorateClient, Worker } from 'quorate-cluster';
 import { QuorateModule } from './quorate.module';
 
 for (const place of ['first', 'last'])

@@ -1,4 +1,4 @@
-import { startAgent } from 'quorate/agent';
+import { startAgent } from 'quorate-cluster/agent';
 
 let agent;
 

@@ -1,1 +1,1 @@
-module.exports = { output: 'standalone', serverExternalPackages: process.env.BUNDLE_AGENT ? [] : ['quorate'] };
+module.exports = { output: 'standalone', serverExternalPackages: process.env.BUNDLE_AGENT ? [] : ['quorate-cluster'] };

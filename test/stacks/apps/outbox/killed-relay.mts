@@ -1,6 +1,6 @@
 /** A relay that is killed just before or after (argv[2]) its twentieth delete. */
 import pg from 'pg';
-import { QuorateClient } from 'quorate';
+import { QuorateClient } from 'quorate-cluster';
 import { type Database, relay } from './outbox.mjs';
 
 const pool = new pg.Pool();

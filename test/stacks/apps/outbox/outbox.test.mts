@@ -5,8 +5,8 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { after, type TestContext, test } from 'node:test';
 import pg from 'pg';
-import { NonRetryableError, QuorateClient, QuorateError, Worker } from 'quorate';
-import { createTestCluster } from 'quorate/testing';
+import { NonRetryableError, QuorateClient, QuorateError, Worker } from 'quorate-cluster';
+import { createTestCluster } from 'quorate-cluster/testing';
 import { type Database, enqueue, relay, type Task } from './outbox.mjs';
 
 const db = new pg.Pool();

@@ -1,4 +1,4 @@
-import { QuorateClient, Worker } from 'quorate';
+import { QuorateClient, Worker } from 'quorate-cluster';
 
 // So `next build` runs this route.
 export const dynamic = 'force-static';

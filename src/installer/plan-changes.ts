@@ -12,7 +12,7 @@
 
 import { majority } from '../../raft/quorum.js';
 import { isOlderRelease } from '../model/release.js';
-import { OLDEST_VERSION, VERSIONS } from '../model/versions.js';
+import { OLDEST_VERSION } from '../model/versions.js';
 import {
   findManager,
   findNode,
@@ -327,9 +327,9 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
     yield `Release ${version} cannot read the data of this cluster, which needs release ${cluster.version.release} or newer. Name such a release as the package.`;
   if (
     cluster.version.number < OLDEST_VERSION.number &&
-    !isOlderRelease(version, VERSIONS.releases.at(-1) as string)
+    !isOlderRelease(version, OLDEST_VERSION.release)
   )
-    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data through 0.12.0: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
+    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data with a backup: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
 
   const voters = cluster.managers.filter(isVoter);
   const unreachedVoters = voters.filter(({ name }) => !isReached(situation, name));

@@ -7,7 +7,7 @@ export type Release = 'old' | 'new';
 function getBuild(variable: string): string {
   const folder = process.env[variable];
   if (folder === undefined)
-    throw new Error(`set ${variable} to a built clone, or run test/upgrade/run.sh`);
+    throw new Error(`set ${variable} to a built clone, or run make check ONLY=upgrade-baseline`);
   return resolve(folder);
 }
 

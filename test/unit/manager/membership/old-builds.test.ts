@@ -1,6 +1,6 @@
 /** Managers whose releases cannot share a cluster are refused before either changes anything. */
 import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.js';
-import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
 import type { Transport } from '../../../../src/protocol/transport.js';
 import t from '../../../exact-tap.js';
 import { SimRandom } from '../../../sim/random.js';
@@ -12,13 +12,13 @@ t.test('a build that does not know the cluster version is not admitted', async (
   const manager = { clusterId: 'virtual', name: 'm4', key: 'k', labels: {}, ...addresses };
   const join = (build: object) =>
     sim.wait(sim.call(sim.leader, 'joinCluster', { body: { ...manager, ...build } }));
-  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.12\.0 or a newer/ };
+  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.13\.0 or a newer/ };
 
   await t.rejects(join({}), refusal);
-  await t.rejects(join({ maxVersion: OLDEST_VERSION.number - 1 }), refusal);
+  await t.rejects(join({ maxVersion: getNewestVersion(VERSIONS) - 1 }), refusal);
   t.equal(sim.leader.replica.members.managers.length, 3);
 
-  await t.resolves(join({ maxVersion: OLDEST_VERSION.number }));
+  await t.resolves(join({ maxVersion: getNewestVersion(VERSIONS) }));
 });
 
 t.test('this build does not prepare to join a cluster of an unsupported release', async (t) => {

@@ -1,14 +1,13 @@
-import type { Storage } from '../../storage/storage.js';
+import { totalmem } from 'node:os';
 import { getDiskSize } from '../../storage/write-buffer.js';
 import { readFileLimits } from '../../system/file-limits.js';
-import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
-import { DEFAULT_SETTINGS } from '../model/settings.js';
+import { stateBytes } from '../cluster/state/usage.js';
 import type { Logger } from '../shared/logger.js';
+import type { OnLoadProgress } from './replica/load-state.js';
 import type { ManagerConfig } from './shared/config.js';
-import { computeHeapCapacity, formatHeapWarning } from './shared/heap-capacity.js';
+import { adviseHeap, computeHeapCapacity, formatMiB } from './shared/heap-capacity.js';
 import { getOldSpaceBytes } from './shared/heap-size.js';
-import { asTooOld } from './shared/too-old.js';
 
 /** The open files that are kept for the database, the peer port and Node.js itself. */
 const RESERVED_FILES = 256;
@@ -47,22 +46,23 @@ function countAffordableConnections({ listenProxy }: ManagerConfig): number {
 }
 
 /**
- * Call this before loading the state, because loading can crash a manager whose heap is too small.
+ * Returns a function that watches the state while it is being loaded, and warns once when the state
+ * outgrows the heap. A warning after the load could come too late, because loading can crash a
+ * manager whose heap is too small.
  */
 export function warnOfSmallHeap(
-  { name, heapCapacityBytes }: ManagerConfig,
-  storage: Storage,
+  { name, heapCapacityBytes = Number.POSITIVE_INFINITY }: ManagerConfig,
   logger: Logger,
-): void {
-  const meta = storage.getState(META_KEY);
-  try {
-    const storedSettings = meta === undefined ? undefined : decodeMeta(meta).settings;
-    const { maxStateBytes } = storedSettings ?? DEFAULT_SETTINGS;
-    if (heapCapacityBytes !== undefined && heapCapacityBytes < maxStateBytes)
-      logger.log('warn', formatHeapWarning(name, heapCapacityBytes, maxStateBytes), {
-        code: 'heapTooSmall',
-      });
-  } catch (error) {
-    throw asTooOld(error);
-  }
+): OnLoadProgress {
+  let hasWarned = false;
+  return (state) => {
+    if (hasWarned || stateBytes(state) <= heapCapacityBytes) return;
+    hasWarned = true;
+
+    // Without a limit from a container or a systemd unit, Node.js returns 0 or a huge number.
+    const memoryBytes = Math.min(totalmem(), process.constrainedMemory() || totalmem());
+    const advice = adviseHeap(heapCapacityBytes, state.settings.maxStateBytes, memoryBytes);
+    const text = `The heap of manager ${name} holds a state of ${formatMiB(heapCapacityBytes)}, but the stored state is larger, so the manager may run out of memory. ${advice}`;
+    logger.log('warn', text, { code: 'heapTooSmall' });
+  };
 }

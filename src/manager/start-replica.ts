@@ -67,8 +67,6 @@ export async function startReplica(
     if (!running) await transport.close();
   });
 
-  warnOfSmallHeap(config, storage, logger);
-
   const disk: DiskWatch = new DiskWatch(
     config.directory,
     config.limits.maxReserveBytes,
@@ -87,6 +85,7 @@ export async function startReplica(
     config,
     storage,
     preload,
+    onLoadProgress: warnOfSmallHeap(config, logger),
     transport,
     members,
     clock,

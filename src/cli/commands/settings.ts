@@ -54,7 +54,7 @@ export const command = (): Command =>
         print(`max-state-size  ${formatSize(view.maxStateBytes)}`);
         if (view.stateLimitBytes < view.maxStateBytes)
           print(
-            `in effect       ${formatSize(view.stateLimitBytes)}, which the smallest heap of the managers holds: raise --max-old-space-size in their NODE_OPTIONS`,
+            `in effect       ${formatSize(view.stateLimitBytes)}, which the smallest heap of the managers holds: raise --max-old-space-size in their NODE_OPTIONS, to at most half of their memory`,
           );
         print(`used            ${formatSize(view.stateBytes)}`);
         print(`\nmax-payload-storage  ${formatSize(view.maxPayloadStorageBytes)}`);

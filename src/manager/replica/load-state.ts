@@ -11,6 +11,9 @@ import { asTooOld, TooOldError } from '../shared/too-old.js';
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;
 
+/** Gets the incomplete state after each record that has been loaded. */
+export type OnLoadProgress = (state: ClusterState) => void;
+
 /**
  * Loads the records into the new, empty `state`. Finished tasks are only indexed, and stay on disk.
  * Throws a TooOldError if a newer build wrote the records.
@@ -20,6 +23,7 @@ export async function restoreState(
   state: ClusterState,
   versions: Versions = VERSIONS,
   preloaded: { readonly finished: FinishedTasks; readonly lookup: RecordLookup } | null = null,
+  onProgress?: OnLoadProgress,
 ): Promise<ClusterState> {
   const restore = new StateRestorer(state);
   try {
@@ -31,7 +35,10 @@ export async function restoreState(
       }
 
       const range = { gte, lt, limit: SCAN_LIMIT, reverse: false };
-      for await (const [key, value] of storage.scanState(range)) restore.add(key, value);
+      for await (const [key, value] of storage.scanState(range)) {
+        restore.add(key, value);
+        onProgress?.(state);
+      }
       requireSupportedVersion(state, versions);
     }
   } catch (error) {

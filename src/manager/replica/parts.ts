@@ -27,6 +27,7 @@ import { HeartbeatDelay } from './heartbeat-delay.js';
 import { LeaderChanges } from './leader-changes.js';
 import { LeaderRole } from './leader-role.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
+import type { OnLoadProgress } from './load-state.js';
 import { MachineMonitor } from './machine-monitor.js';
 import { Membership } from './membership.js';
 import { Proposals } from './proposals.js';
@@ -53,6 +54,7 @@ export interface ReplicaOptions {
   readonly storage: Storage;
   /** The finished tasks that were indexed while `storage` was opened. */
   readonly preload?: FinishedPreload;
+  readonly onLoadProgress?: OnLoadProgress;
   readonly transport: PeerTransport;
   readonly members: Members;
   readonly clock: Clock;
@@ -187,6 +189,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     {
       eventRetention: config.eventRetention,
       versions: members.versions.own,
+      onLoadProgress: options.onLoadProgress,
     },
   );
   // `members` was created before the state, so only now can it learn the cluster's version.

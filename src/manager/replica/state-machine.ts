@@ -17,7 +17,7 @@ import type { Random } from '../../shared/random.js';
 import { QueueRecorder } from '../shared/queue-recorder.js';
 import { applyEntry, readBatch } from './apply-entry.js';
 import type { StateWrite } from './group-commit.js';
-import { requireSupportedVersion, restoreState } from './load-state.js';
+import { type OnLoadProgress, requireSupportedVersion, restoreState } from './load-state.js';
 import { StateWriter } from './state-writer.js';
 
 const NOTHING: ApplyResult = { outcomes: [], events: [] };
@@ -45,6 +45,7 @@ export class StateMachine {
   readonly #storage: Storage;
   readonly #createEmptyState: () => ClusterState;
   readonly #versions: Versions;
+  readonly #onLoadProgress: OnLoadProgress | undefined;
 
   constructor(
     storage: Storage,
@@ -55,14 +56,17 @@ export class StateMachine {
     {
       eventRetention,
       versions = VERSIONS,
+      onLoadProgress,
     }: {
       readonly eventRetention?: Retention | undefined;
       readonly versions?: Versions | undefined;
+      readonly onLoadProgress?: OnLoadProgress | undefined;
     } = {},
   ) {
     const { applied } = storage.recovered;
     this.#storage = storage;
     this.#versions = versions;
+    this.#onLoadProgress = onLoadProgress;
     this.finished = (key) => storage.getState(key);
     this.#createEmptyState = () => createState(eventRetention, this.finished);
     this.state = this.#createEmptyState();
@@ -87,6 +91,7 @@ export class StateMachine {
       this.#createEmptyState(),
       this.#versions,
       preloaded,
+      this.#onLoadProgress,
     );
   }
 
@@ -145,7 +150,7 @@ export class StateMachine {
 
   /** Loads the installed snapshot into memory. */
   async replace(meta: SnapshotMeta): Promise<void> {
-    this.state = await restoreState(this.#storage, this.#createEmptyState(), this.#versions);
+    await this.restore();
     this.recorder = new QueueRecorder();
     this.index = meta.index;
     this.term = meta.term;

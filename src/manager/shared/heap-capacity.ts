@@ -11,11 +11,31 @@ export const computeHeapCapacity = (oldSpaceBytes: number): number =>
 
 export const formatMiB = (bytes: number): string => `${Number((bytes / MEBI).toFixed(1))} MiB`;
 
-/** The warning about a manager whose heap holds less than the setting. */
+/**
+ * Says how a manager can hold a state of `wantedBytes`, or as much of that state as its machine
+ * allows. The heap gets at most half of the memory, because the kernel would kill a manager whose
+ * heap leaves no room for buffers and LevelDB.
+ */
+export function adviseHeap(
+  capacityBytes: number,
+  wantedBytes: number,
+  memoryBytes: number,
+): string {
+  const heapBytes = Math.min(wantedBytes * HEAP_PER_STATE_BYTE + BASE_BYTES, memoryBytes / 2);
+  const heapMiB = Math.floor(heapBytes / MEBI);
+  return computeHeapCapacity(heapMiB * MEBI) > capacityBytes
+    ? `Start the manager with NODE_OPTIONS=--max-old-space-size=${heapMiB}.`
+    : 'Give the manager more memory, and a heap of half of that memory.';
+}
+
+/**
+ * The alert about a manager whose heap holds less than the setting. The alert names no size for the
+ * heap, because the leader does not know how much memory that manager's machine has.
+ */
 export const formatHeapWarning = (
   name: string,
   capacityBytes: number,
   maxStateBytes: number,
 ): string =>
   `The heap of manager ${name} is too small for --max-state-size ${formatMiB(maxStateBytes)}, so the cluster rejects submits at ${formatMiB(capacityBytes)}. ` +
-  `Start the manager with NODE_OPTIONS=--max-old-space-size=${Math.ceil((maxStateBytes * HEAP_PER_STATE_BYTE + BASE_BYTES) / MEBI)}, or lower the limit with quorate settings.`;
+  "Raise --max-old-space-size in the manager's NODE_OPTIONS to at most half of its machine's memory, or give the machine more memory.";

@@ -63,7 +63,7 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       const ids = await submitUntil('stateFull', cluster, atOnce, getTask);
       const before = await client.cluster.getSettings();
       t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
-      t.equal(warned.size, 3, 'each manager warns at startup');
+      t.equal(warned.size, 0, 'no manager warns at a start with an empty state');
 
       // Only a leader has these warnings, and a busy machine can cause an election at any time.
       let status = '';

@@ -1,6 +1,6 @@
 /** How large a state fits a heap, measured in child processes with different flags for V8. */
 import { execFileSync } from 'node:child_process';
-import { computeHeapCapacity } from '../../../../src/manager/shared/heap-capacity.js';
+import { adviseHeap, computeHeapCapacity } from '../../../../src/manager/shared/heap-capacity.js';
 import t from '../../../exact-tap.js';
 
 const MEBI = 1 << 20;
@@ -43,4 +43,14 @@ t.test("a manager's thread holds as large a backlog as its process would", async
   const [ofProcess = 1, ofThread = 0] = measure();
   t.ok(ofThread >= ofProcess, `${ofThread} MiB against ${ofProcess}`);
   t.same(measure('--max-old-space-size=256', '--max-semi-space-size=64'), [256, 256]);
+});
+
+t.test('the advised heap holds the limit, but takes at most half of the memory', async (t) => {
+  const advise = (heapMiB: number, memoryMiB: number): string =>
+    adviseHeap(computeHeapCapacity(heapMiB * MEBI), 1024 * MEBI, memoryMiB * MEBI);
+
+  t.match(advise(256, 8192), /--max-old-space-size=2656\./);
+  t.match(advise(256, 2048), /--max-old-space-size=1024\./);
+  t.match(advise(128, 512), /--max-old-space-size=256\./);
+  t.match(advise(256, 512), /^Give the manager more memory/);
 });

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
-import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
+import { requireUserDirectory } from '../../system/user-directories.js';
 import { invalidConfig } from '../terminal/exit.js';
 
 /**
@@ -13,7 +13,7 @@ export async function getCached(
   name: string,
   create: (directory: string) => Promise<string>,
 ): Promise<string> {
-  const cache = join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'quorate');
+  const cache = requireUserDirectory('cache');
   const path = join(cache, name);
   if (existsSync(path)) return path;
 

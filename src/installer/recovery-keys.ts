@@ -2,12 +2,12 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { syncPath } from '../../system/sync.js';
+import { requireUserDirectory } from '../../system/user-directories.js';
 import { parseRecoveryKeys } from '../backups/keys.js';
-import { configDirectory } from '../terminal/contexts.js';
 import { UsageError } from '../terminal/exit.js';
 import { createTokenFile } from '../terminal/token-file.js';
 
-export const getKeyFolder = (): string => join(configDirectory(), 'recovery-keys');
+export const getKeyFolder = (): string => join(requireUserDirectory('config'), 'recovery-keys');
 
 /**
  * Returns the keys in these files. Without files, it returns the keys that earlier runs have saved.

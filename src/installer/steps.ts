@@ -7,9 +7,9 @@
  * made, so each step asks the cluster again just before it disturbs anything.
  */
 import { mkdirSync } from 'node:fs';
-import { homedir } from 'node:os';
 import { join } from 'node:path';
 import pLimit from 'p-limit';
+import { requireUserDirectory } from '../../system/user-directories.js';
 import { clusterDigest } from '../client/fetch-ca.js';
 import { saveBackup } from '../manager/backups/file.js';
 import { MAX_VOTERS } from '../manager/members/reconcile.js';
@@ -264,8 +264,7 @@ export class StepRunner {
 
   async #saveBackup(): Promise<void> {
     const { api, backupDir } = this.#context;
-    const state = process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state');
-    const folder = backupDir ?? join(state, 'quorate', 'backups');
+    const folder = backupDir ?? join(requireUserDirectory('state'), 'backups');
     mkdirSync(folder, { recursive: true, mode: 0o700 });
 
     const { clusterId } = await api.call('getCluster');

@@ -1,8 +1,8 @@
 /** The saved logins in ~/.config/quorate/contexts.json. Each login is called a context. */
 import { mkdirSync } from 'node:fs';
-import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
+import { findUserDirectory, requireUserDirectory } from '../../system/user-directories.js';
 import { createAddressPolicy } from '../client/learned-address.js';
 import { pinsCa } from '../protocol/token.js';
 import { tryParseObject, tryReadFile } from '../shared/try-read.js';
@@ -34,20 +34,21 @@ export interface Contexts {
 
 const NONE: Contexts = { current: null, contexts: {} };
 
-/** Follows the XDG base directory specification. */
-export const configDirectory = (): string =>
-  join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
-const contextsPath = (): string => join(configDirectory(), 'contexts.json');
+const CONTEXTS_FILE = 'contexts.json';
 
 /** An unreadable file counts as empty, because every command reads it. A login replaces it. */
 export function readContexts(): Contexts {
-  const { current = null, contexts } = tryParseObject<Contexts>(tryReadFile(contextsPath())) ?? {};
+  const directory = findUserDirectory('config');
+  if (directory === null) return NONE;
+
+  const text = tryReadFile(join(directory, CONTEXTS_FILE));
+  const { current = null, contexts } = tryParseObject<Contexts>(text) ?? {};
   return typeof contexts === 'object' && contexts !== null ? { current, contexts } : NONE;
 }
 
 /** Only its owner can read the file, because it has tokens. */
 export function writeContexts(contexts: Contexts): void {
-  const file = contextsPath();
+  const file = join(requireUserDirectory('config'), CONTEXTS_FILE);
   mkdirSync(dirname(file), { recursive: true, mode: 0o700 });
   replaceFileSync(file, `${JSON.stringify(contexts, null, 2)}\n`, 0o600);
 }

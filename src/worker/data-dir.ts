@@ -3,8 +3,9 @@
  * file must not load the rest of the worker.
  */
 import { existsSync, readdirSync, statSync } from 'node:fs';
-import { homedir, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { requireUserDirectory } from '../../system/user-directories.js';
 import { tryParseObject, tryReadFile } from '../shared/try-read.js';
 import { findOwnInstance } from './own-instance.js';
 
@@ -19,7 +20,7 @@ export function getDefaultDataDir(): string {
   // has ended never comes back. Its temporary directory is removed together with the instance.
   if (findOwnInstance() !== null) return join(tmpdir(), 'quorate');
   if (process.getuid?.() === 0) return '/var/lib/quorate';
-  return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
+  return requireUserDirectory('state');
 }
 
 /** Node ids and addresses may contain colons, which Windows and the mounts of Docker reject. */

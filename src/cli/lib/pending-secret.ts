@@ -1,8 +1,8 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findUserDirectory } from '../../../system/user-directories.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
-import { configDirectory } from '../../terminal/contexts.js';
 import { toErrorCode } from '../../terminal/exit.js';
 
 /**
@@ -15,16 +15,19 @@ export async function withPendingSecret(
   command: unknown,
   create: (secret: string) => Promise<void>,
 ): Promise<void> {
+  const directory = findUserDirectory('config');
+  if (directory === null) return create(randomString(systemRandom, SECRET_LENGTH));
+
   const { createHash } = process.getBuiltinModule('node:crypto');
   const hash = createHash('sha256').update(JSON.stringify(command)).digest('hex');
-  const file = join(configDirectory(), `pending-token-${hash.slice(0, 32)}`);
+  const file = join(directory, `pending-token-${hash.slice(0, 32)}`);
 
   const stored = await readFile(file, 'utf8').catch(() => '');
   const isRepeated = stored.length === SECRET_LENGTH;
   const secret = isRepeated ? stored : randomString(systemRandom, SECRET_LENGTH);
   const remove = (): Promise<void> => rm(file).catch(() => {});
   if (!isRepeated)
-    await mkdir(configDirectory(), { recursive: true, mode: 0o700 })
+    await mkdir(directory, { recursive: true, mode: 0o700 })
       .then(() => writeFile(file, secret, { mode: 0o600 }))
       .catch(() => {});
 

@@ -10,6 +10,7 @@ import { existsSync, lstatSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join, resolve } from 'node:path';
 import { readLinkText, writeLinkText } from '../../../../system/entries.js';
+import { requireUserDirectory } from '../../../../system/user-directories.js';
 import {
   type AgentAccess,
   getAgentFolder,
@@ -22,7 +23,6 @@ import {
 import { QuorateError } from '../../../protocol/errors.js';
 import { parseToken } from '../../../protocol/token.js';
 import { sleep, systemClock } from '../../../shared/clock.js';
-import { configDirectory } from '../../../terminal/contexts.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { printStderr } from '../../../terminal/output.js';
 
@@ -36,7 +36,7 @@ const PROBE_MS = 250;
  * This folder has a link for each `quorate agent` of this user. The link's name identifies the
  * process, and its target is the agent's data directory.
  */
-const getRegistryFolder = (): string => join(configDirectory(), 'agents');
+const getRegistryFolder = (): string => join(requireUserDirectory('config'), 'agents');
 
 /** Whether the value of --managers is the data directory of an agent, and not addresses. */
 export function isDataDirectory(managers: string): boolean {
@@ -78,8 +78,8 @@ export const guardAgentPort =
 
 /** Makes this process known to its user's commands, until it ends. Warns if that is impossible. */
 export function registerAgent(dataDir: string): void {
-  const link = join(getRegistryFolder(), identifyProcess(process.pid));
   try {
+    const link = join(getRegistryFolder(), identifyProcess(process.pid));
     mkdirSync(getRegistryFolder(), { recursive: true, mode: 0o700 });
     for (const name of readdirSync(getRegistryFolder())) {
       const path = join(getRegistryFolder(), name);
@@ -97,11 +97,11 @@ export function registerAgent(dataDir: string): void {
 
 /** The data directories of this user's agents. Those that are still starting come last. */
 export function findAgents(): string[] {
-  const registry = getRegistryFolder();
-  // PERF: most users have no registry, and an exception costs more than this test.
-  if (!existsSync(registry)) return [];
-
   try {
+    const registry = getRegistryFolder();
+    // PERF: most users have no registry, and an exception costs more than this test.
+    if (!existsSync(registry)) return [];
+
     return readdirSync(registry)
       .filter(isRunning)
       .map((name) => readLinkText(join(registry, name)))

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { homedir } from 'node:os';
 import { join } from 'node:path';
+import { findHome } from '../../../../system/user-directories.js';
 
 /** The fields of the engine's X-Registry-Auth header. */
 export interface RegistryLogin {
@@ -39,7 +39,11 @@ export function findContextHost(environment: NodeJS.ProcessEnv): string {
 }
 
 function readConfigFile(environment: NodeJS.ProcessEnv, name: string): object {
-  const path = join(environment['DOCKER_CONFIG'] || join(homedir(), '.docker'), name);
+  const home = findHome();
+  const directory = environment['DOCKER_CONFIG'] || (home && join(home, '.docker'));
+  if (!directory) return {};
+
+  const path = join(directory, name);
   try {
     return parseConfig(readFileSync(path, 'utf8'), path);
   } catch (error) {

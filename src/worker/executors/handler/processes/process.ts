@@ -215,7 +215,7 @@ export class HandlerProcess {
 
       // Do not await anything between here and the launch. If the worker dies, the supervisor
       // removes this directory, but it learns of the directory only at the launch.
-      scratch = mkdtempSync(resolve(tmpdir(), 'quorate-handlers-'));
+      scratch = createScratchDirectory();
       if (python !== null) writePythonSources(scratch, python.files);
       await this.#launch(this.#launcher, toProgram(this.#options, scratch));
     } finally {
@@ -338,4 +338,14 @@ function omitTokens(environment: NodeJS.ProcessEnv): Record<string, string> {
     return role == null || role === 'submit';
   });
   return Object.fromEntries(kept);
+}
+
+function createScratchDirectory(): string {
+  try {
+    return mkdtempSync(resolve(tmpdir(), 'quorate-handlers-'));
+  } catch (error) {
+    throw new Error(
+      `the handler's process needs a temporary directory (${(error as Error).message}). Set TMPDIR to a directory in which the worker can write`,
+    );
+  }
 }

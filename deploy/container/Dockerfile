@@ -4,8 +4,8 @@ ARG BASE=node:24-bookworm-slim
 FROM ${BASE}
 # PID 1 must forward signals and reap orphaned processes. Node.js does neither.
 RUN apt-get update && apt-get install --yes --no-install-recommends tini && rm -rf /var/lib/apt/lists/*
-COPY quorate-*.tgz /tmp/
-RUN npm install --global --ignore-scripts --no-audit --no-fund /tmp/quorate-*.tgz && rm -r /tmp/quorate-*.tgz /root/.npm
+COPY *.tgz /tmp/
+RUN npm install --global --ignore-scripts --no-audit --no-fund /tmp/*.tgz && rm -r /tmp/*.tgz /root/.npm
 # A worker that is started as root runs programs as this user, who cannot enter the directories below.
 RUN useradd --uid 7101 --user-group --home-dir /nonexistent --shell /usr/sbin/nologin quorate-task
 # A new volume inherits the owner of its mount point.

@@ -1,6 +1,6 @@
 FROM node:24-slim
 WORKDIR /app
-COPY package.json quorate-*.tgz ./
+COPY package.json *.tgz ./
 RUN npm install --omit=dev
 COPY *.mjs ./
 USER node

@@ -50,7 +50,7 @@ services:
     #> image: ${IMAGE}
     #> user: ${IMAGE_USER}
     #> network: host
-    run: [node, /srv/shop/node_modules/quorate/dist/bin/quorate.js, worker, --handlers, /srv/shop/handlers.mjs]
+    run: [node, /srv/shop/node_modules/quorate-cluster/dist/bin/quorate.js, worker, --handlers, /srv/shop/handlers.mjs]
     # The migration of the API creates its table.
     dependsOn: [api]
     env:

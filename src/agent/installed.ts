@@ -8,7 +8,7 @@ import { existsSync, lstatSync, readFileSync, realpathSync, rmSync, statSync } f
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { readLinkText, writeLinkText } from '../../system/entries.js';
-import { packageRoot } from '../shared/package.js';
+import { packageName, packageRoot } from '../shared/package.js';
 import { getAgentFolder, toRealPath } from './files.js';
 
 export const LATE_PACKAGES: readonly string[] = ['fastify', 'prom-client'];
@@ -44,6 +44,8 @@ export function createFinder(dataDir: string): (name: string) => string {
   const roots = [
     packageRoot,
     () => readLinkText(record).slice(PREFIX.length),
+    () => locate(packageName(), applicationDir),
+    // The application may have installed the package under this alias.
     () => locate('quorate', applicationDir),
   ];
 

@@ -3,28 +3,29 @@ import { extname, join } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
 import { holdAddon } from '../../storage/addon.js';
 import { ConfigError } from '../manager/shared/config.js';
-import { packageRoot } from '../shared/package.js';
+import { packageName, packageRoot } from '../shared/package.js';
 
-/** False if an application's bundler has moved this code out of its package. */
+/**
+ * False if an application's bundler has moved this code out of its package. The package is
+ * recognized by its command, because it may have been published under another name.
+ */
 function isInstalled(): boolean {
   try {
-    return (
-      JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8')).name ===
-      'quorate-cluster'
-    );
+    const { bin } = JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8'));
+    return bin?.quorate !== undefined;
   } catch {
     return false;
   }
 }
 
+const explainBundling = (name: string): string =>
+  `${name}/agent cannot be bundled, because it loads the manager's files and a native addon. ` +
+  `Install ${name} beside the bundle, and leave it external: --external:${name}/agent for ` +
+  `esbuild, \`externals\` for webpack, or serverExternalPackages: ['${name}'] for Next.js`;
+
 /** @throws ConfigError if this module is part of an application's bundle. */
 export function startManagerThread(options: WorkerOptions): Thread {
-  if (!isInstalled())
-    throw new ConfigError(
-      "quorate-cluster/agent cannot be bundled, because it loads the manager's files and a native addon. " +
-        'Install quorate beside the bundle, and leave it external: --external:quorate-cluster/agent for ' +
-        "esbuild, `externals` for webpack, or serverExternalPackages: ['quorate-cluster'] for Next.js",
-    );
+  if (!isInstalled()) throw new ConfigError(explainBundling(packageName()));
   // The storage's native addon must not be unloaded when the thread ends.
   holdAddon();
   const file = `manager-thread${extname(import.meta.filename)}`;

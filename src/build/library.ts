@@ -7,7 +7,7 @@ import { isBuiltin } from 'node:module';
 import { basename, dirname, relative } from 'node:path';
 import { type BuildOptions, build, type OutputChunk, type Plugin } from 'rolldown';
 import { THREAD_CHUNKS_FILE } from '../agent/keep-chunks.js';
-import { packageRoot } from '../shared/package.js';
+import { packageName, packageRoot } from '../shared/package.js';
 import { readPythonFiles, THREADS } from '../worker/shared/assets.js';
 import { nameChunk } from './chunk-names.js';
 import { copyDeclarations } from './declarations.js';
@@ -83,6 +83,7 @@ const REPLACED: Record<string, string> = {
   'dist/src/shared/package.js': `
     import { dirname } from 'node:path';
     export const packageRoot = () => dirname(dirname(__dirname));
+    export const packageName = () => '${packageName()}';
     export const packageVersion = () => '${version}';`,
   'dist/src/backups/start-age-thread.js': `
     import { Worker } from 'node:worker_threads';
@@ -259,7 +260,7 @@ function writePythonPackage(): void {
     mkdirSync(dirname(`dist/python/${path}`), { recursive: true });
     writeFileSync(`dist/python/${path}`, text);
   }
-  const wheel = createWheel(version, Object.fromEntries(python), read('LICENSE'));
+  const wheel = createWheel(packageName(), version, Object.fromEntries(python), read('LICENSE'));
   writeFileSync(`dist/python/${wheel.name}`, wheel.bytes);
 }
 

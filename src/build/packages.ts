@@ -4,7 +4,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot, packageVersion } from '../shared/package.js';
+import { packageName, packageRoot, packageVersion } from '../shared/package.js';
 
 export const SBOM_FILE = 'dist/lib/sbom.cdx.json';
 
@@ -82,7 +82,7 @@ export const toSbom = (packages: readonly ShippedPackage[]) => ({
   bomFormat: 'CycloneDX',
   specVersion: '1.5',
   version: 1,
-  metadata: { component: { type: 'library', name: 'quorate', version: packageVersion() } },
+  metadata: { component: { type: 'library', name: packageName(), version: packageVersion() } },
   components: packages.map(({ path, name, version, license, isBundled }) => ({
     'bom-ref': path,
     type: 'library',

@@ -4,6 +4,7 @@
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
+import { flattenPackageName } from '../shared/package-name.js';
 
 /** Texts by their paths. */
 type Files = Readonly<Record<string, string>>;
@@ -17,7 +18,9 @@ const FILE_HEADER_SIGNATURE = 0x04034b50;
 const DIRECTORY_HEADER_SIGNATURE = 0x02014b50;
 const END_SIGNATURE = 0x06054b50;
 
+/** The wheel is named after the npm package, but Python imports `quorate` under any name. */
 export function createWheel(
+  npmName: string,
   version: string,
   sources: Files,
   license: string,
@@ -25,13 +28,16 @@ export function createWheel(
   if (!sources['quorate/__init__.py']?.includes(`__version__ = "${version}"`))
     throw new Error(`python/quorate/__init__.py must have the version of package.json, ${version}`);
 
-  const info = `quorate-${version}.dist-info`;
+  const name = flattenPackageName(npmName);
+  // In the names of files, hyphens separate the fields.
+  const stem = `${name.replace(/[-_.]+/g, '_')}-${version}`;
+  const info = `${stem}.dist-info`;
   const files = {
     ...sources,
     [`${info}/LICENSE`]: license,
     [`${info}/METADATA`]: formatHeaders({
       'Metadata-Version': '2.1',
-      Name: 'quorate',
+      Name: name,
       Version: version,
       Summary: 'Handlers, a client and a Django backend for Quorate',
       License: 'MIT',
@@ -50,7 +56,7 @@ export function createWheel(
       `${path},sha256=${createHash('sha256').update(text).digest('base64url')},${Buffer.byteLength(text)}\n`,
   );
   return {
-    name: `quorate-${version}-${TAG}.whl`,
+    name: `${stem}-${TAG}.whl`,
     bytes: zip({ ...files, [`${info}/RECORD`]: `${record.join('')}${info}/RECORD,,\n` }),
   };
 }

@@ -90,10 +90,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   root.allowKeys(['package', 'node', 'prepare', 'settings', 'backups', 'machines']);
 
   const toPath = (field: Field): string => resolve(dirname(path), field.text());
-  const source = root.require(
-    'package',
-    'the file of a release, such as ./quorate-cluster-0.13.0.tgz',
-  );
+  const source = root.require('package', 'the .tgz file of a release, which npm pack makes');
   const machines = parseMachines(root, known);
 
   const node = root.get('node');

@@ -23,6 +23,7 @@ import { isWindows } from '../../system/platform.js';
 import { isOlderRelease } from '../model/release.js';
 import { OLDEST_VERSION } from '../model/versions.js';
 import { packageRoot } from '../shared/package.js';
+import { flattenPackageName } from '../shared/package-name.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { getCached, hashFile } from './cache.js';
 import { InstallError } from './errors.js';
@@ -33,6 +34,9 @@ import { openRuntime, type Runtime, readArchive } from './runtime.js';
 
 /** Stands for the id of Node.js if cluster.yaml names no Node.js of its own. */
 const DEFAULT_NODE = '';
+
+/** The files by which a package is recognized as Quorate. */
+const NEEDED_FILES = ['dist/bin/quorate.js', 'deploy/systemd/quorate.conf'];
 
 export interface Release {
   readonly version: string;
@@ -48,6 +52,8 @@ export interface Release {
 interface Manifest {
   readonly name?: string;
   readonly version?: string;
+  /** Set by the first publication (docs/internals/releasing.md). */
+  readonly isPublished?: boolean;
   readonly dependencies?: Readonly<Record<string, string>>;
 }
 
@@ -64,13 +70,11 @@ async function readPackage(path: string) {
     throw invalidConfig(`package: ${path} is not a file that npm pack has made (${error.message})`);
   });
 
-  const {
-    name,
-    version = '',
-    dependencies = {},
-  }: Manifest = JSON.parse(String(files.get('package.json') ?? '{}'));
-  const isQuorate =
-    name === 'quorate' && /^[\w.+-]+$/.test(version) && files.has('dist/bin/quorate.js');
+  const { version = '', dependencies = {} }: Manifest = JSON.parse(
+    String(files.get('package.json') ?? '{}'),
+  );
+  // The name does not matter, because an upgrade or a rollback may cross a change of the name.
+  const isQuorate = /^[\w.+-]+$/.test(version) && NEEDED_FILES.every((name) => files.has(name));
   if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
   if (isOlderRelease(version, OLDEST_VERSION.release))
     throw invalidConfig(
@@ -135,11 +139,20 @@ const hashContents = (files: ReadonlyMap<string, Buffer>): string =>
       .join(''),
   );
 
-const fetchPackage = (version: string): Promise<string> =>
-  getCached(`quorate-${version}.tgz`, async (directory) => {
-    await runNpm(`download release ${version}`, directory, ['pack', `quorate@${version}`]);
-    return join(directory, `quorate-${version}.tgz`);
+function fetchPackage(version: string): Promise<string> {
+  const { name = '', isPublished } = readManifest(packageRoot());
+  // Until the name is ours, anybody could publish code under it, which the machines would run.
+  if (isPublished !== true)
+    throw invalidConfig(
+      `package: ${name} is not on npm yet, so give the path of a file that npm pack has made`,
+    );
+
+  const file = `${flattenPackageName(name)}-${version}.tgz`;
+  return getCached(file, async (directory) => {
+    await runNpm(`download release ${version}`, directory, ['pack', `${name}@${version}`]);
+    return join(directory, file);
   });
+}
 
 async function runNpm(what: string, cwd: string, args: readonly string[]): Promise<void> {
   const all = [...args, '--ignore-scripts', '--no-audit', '--no-fund', '--loglevel=error'];
@@ -168,6 +181,7 @@ async function packRelease(
   const archive = tar.pack();
   const add = (name: string, content: Buffer): unknown =>
     archive.entry({ name, mode: 0o644 }, content);
+  // The folder is the same under any name of the package, so that every release's installer finds it.
   for (const [name, content] of files) add(`node_modules/quorate/${name}`, content);
   for (const [target, folder] of placeDependencies(source)) {
     for (const name of listFiles(folder))

@@ -1,6 +1,6 @@
 /**
  * Makes `instanceof` accept the objects of this class from any copy of the package. An application
- * has two copies if it bundles `quorate` and leaves `quorate-cluster/agent` external. `name` is set too,
+ * has two copies if it bundles the client and leaves `quorate-cluster/agent` external. `name` is set too,
  * because a minifier changes it. Subclasses are checked as usual.
  */
 export function shareAcrossCopies(shared: { readonly prototype: object }, name: string): void {

@@ -11,13 +11,17 @@ export function packageRoot(): string {
   return folder;
 }
 
+/** The name under which npm knows this package. The command is `quorate` under any name. */
+export const packageName = (): string => readField('name');
+
+export const packageVersion = (): string => readField('version');
+
 /** Returns `unknown` if an application has bundled this package. */
-export function packageVersion(): string {
+function readField(field: 'name' | 'version'): string {
   const folder = findPackageRoot();
   if (folder === null) return 'unknown';
 
-  const text = readFileSync(join(folder, 'package.json'), 'utf8');
-  return (JSON.parse(text) as { version: string }).version;
+  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))[field];
 }
 
 function findPackageRoot(): string | null {

@@ -21,7 +21,7 @@ const SCHEMAS = createOpenApi('').components.schemas;
 const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
-  'Every class, function and option of the package, from its type declarations. The types that calls return are listed under [Results](#results), and your editor shows all other types. The methods that administer a cluster, such as those of `client.tokens`, only have a summary here, so read their details and errors in your editor. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate` exports everything of `quorate-cluster/client` and `quorate-cluster/worker`. `quorate-cluster/raft` has [its own page](../../raft/README.md).',
+  'Every class, function and option of the package, from its type declarations. The types that calls return are listed under [Results](#results), and your editor shows all other types. The methods that administer a cluster, such as those of `client.tokens`, only have a summary here, so read their details and errors in your editor. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate-cluster` exports everything of `quorate-cluster/client` and `quorate-cluster/worker`. `quorate-cluster/raft` has [its own page](../../raft/README.md).',
   "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
 ];
 
@@ -81,7 +81,7 @@ export function renderSdkReference(directory: string): { page: string; undocumen
         const blocks = renderExport(checker, symbol, describe);
         return hasEntry(symbol) ? blocks : [];
       });
-      return [`## quorate/${ENTRIES[index]}`, ...entries];
+      return [`## quorate-cluster/${ENTRIES[index]}`, ...entries];
     });
 
     const results = renderResults(checker, [...seen], sections.join('\n'));

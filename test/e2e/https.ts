@@ -191,7 +191,7 @@ export async function prepareHttps(
   ]);
 
   mkdirSync(join(folder, 'lib/node_modules'), { recursive: true });
-  symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate'));
+  symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate-cluster'));
   const terminal = new Terminal(t, {
     npm_config_prefix: folder,
     QUORATE_MANAGERS: addresses.map((address) => new URL(address).host).join(),

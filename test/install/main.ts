@@ -139,7 +139,7 @@ async function usePython(bin: string, project: string): Promise<void> {
     join(project, 'tasks.py'),
     'from quorate import handler\n@handler\ndef double(n, context): return 2 * n\n',
   );
-  const path = 'PYTHONPATH=node_modules/quorate/dist/python';
+  const path = 'PYTHONPATH=node_modules/quorate-cluster/dist/python';
   const test = 'import tasks; print(tasks.double(2, None))';
   await expect('the Python package', start(bin, project, 'env', path, PYTHON, '-c', test), /^4\n$/);
 

@@ -60,7 +60,7 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   const [pack, ...install] = toCommands(getBlocks('Install').join(''));
   // Other tests use this build, so it must not be made again.
   const packed = await start(`${pack} --ignore-scripts`, packageRoot()).finish();
-  t.match(packed, /^quorate-\S+\.tgz\n$/, 'npm pack prints one line');
+  t.match(packed, /^\S+\.tgz\n$/, 'npm pack prints one line');
   await start(install.join('\n'), home).finish();
 
   const [servers, scrape = '', shown, stop] = getBlocks('Three managers, a worker and a scrape');

@@ -20,7 +20,7 @@ export const SECRETS = blocks.find(({ language }) => language === 'ini')?.text ?
 export function installGlobally(prefix: string): NodeJS.ProcessEnv {
   for (const folder of ['bin', 'lib/node_modules'])
     mkdirSync(join(prefix, folder), { recursive: true });
-  symlinkSync(packageRoot(), join(prefix, 'lib/node_modules/quorate'));
+  symlinkSync(packageRoot(), join(prefix, 'lib/node_modules/quorate-cluster'));
   const script = `#!/bin/sh\nexec '${process.execPath}' '${CLI}' "$@"\n`;
   writeFileSync(join(prefix, 'bin/quorate'), script, { mode: 0o755 });
   return { PATH: `${prefix}/bin:${process.env['PATH']}`, npm_config_prefix: prefix };

@@ -115,16 +115,18 @@ function writeWebpack(entry: string, path: string, externals = {}): string {
   return 'node pack.cjs';
 }
 
-/** Makes a folder outside the project, in which `quorate` is the only package. */
+/** Makes a folder outside the project, in which Quorate is the only package. */
 function linkPackage(name: string): string {
   const folder = join(OUTSIDE, `with-package-${name}`);
   mkdirSync(join(folder, 'node_modules'), { recursive: true });
-  symlinkSync(join(PROJECT, 'node_modules/quorate'), join(folder, 'node_modules/quorate'));
+  symlinkSync(
+    join(PROJECT, 'node_modules/quorate-cluster'),
+    join(folder, 'node_modules/quorate-cluster'),
+  );
   return folder;
 }
 
-const NOT_EXTERNAL =
-  /^\w*Error: quorate\/agent cannot be bundled|^\w+ \[ConfigError\]: quorate\/agent/m;
+const NOT_EXTERNAL = /^\w*Error: \S+\/agent cannot be bundled|^\w+ \[ConfigError\]: \S+\/agent/m;
 const project = { folder: PROJECT, outside: OUTSIDE, cluster, run };
 
 const CHECKS: Record<string, () => Promise<unknown>> = {
@@ -213,7 +215,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
     const commands = [
       'npm init --yes',
       forNode20,
-      'yarn add quorate@file:quorate.tgz --cache-folder ../yarn-cache --registry $(npm config get registry)',
+      'yarn add quorate-cluster@file:quorate.tgz --cache-folder ../yarn-cache --registry $(npm config get registry)',
       'node agent.mjs',
     ];
     await expectOk(...commands.map((command) => `-C $OUTSIDE/yarn ${command}`));
@@ -233,7 +235,10 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   },
 
   async openapi() {
-    const packed = readFileSync(join(PROJECT, 'node_modules/quorate/docs/openapi.json'), 'utf8');
+    const packed = readFileSync(
+      join(PROJECT, 'node_modules/quorate-cluster/docs/openapi.json'),
+      'utf8',
+    );
     const served = await fetchWith({ ...credentials }, `${managers[0]}/v1/openapi.json`);
     assert.deepEqual(await served.json(), JSON.parse(packed));
     write('openapi.json', packed);
@@ -345,7 +350,7 @@ try {
   await run(`${INSTALL} --ignore-scripts ./quorate.tgz`);
   for (const folder of [
     join(ROOT, 'test/stacks/apps'),
-    join(PROJECT, 'node_modules/quorate/examples'),
+    join(PROJECT, 'node_modules/quorate-cluster/examples'),
   ])
     cpSync(folder, PROJECT, { recursive: true });
 

@@ -47,7 +47,7 @@ export async function install(): Promise<void> {
   const script = [
     // Other tests use this build, so it must not be made again.
     `npm pack --ignore-scripts --silent '${packageRoot()}'`,
-    'npm install --global ./quorate-*.tgz',
+    'npm install --global ./*.tgz',
     getScript('Install a release'),
   ].join('\n');
   await runScript(script, home, {

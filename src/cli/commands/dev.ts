@@ -44,7 +44,7 @@ import { DEFAULT_MANAGERS } from '../lib/command.js';
 import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
 import { formatAlert } from '../lib/describe.js';
-import { isUnderNpm, untilStopped } from '../lib/lifetime.js';
+import { formatOwnCommand, untilStopped } from '../lib/lifetime.js';
 import { parseInteger } from '../lib/parse.js';
 
 interface Flags {
@@ -63,8 +63,7 @@ const MANAGER_COUNTS: readonly string[] = ['1', '3', '5'];
 const POLL_MS = 500;
 const TASK_COUNTS_INTERVAL_MS = 3000;
 const LEADER_TIMEOUT_MS = 30_000;
-/** A user of npx may have no command `quorate`. */
-const PROGRAM = isUnderNpm() ? 'npx quorate' : 'quorate';
+const PROGRAM = formatOwnCommand();
 
 /** The hints are for PowerShell on Windows, where workers run no programs. */
 const SHELL = isWindows

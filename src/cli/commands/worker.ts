@@ -89,7 +89,7 @@ export function createCommand(): Command {
     )
     .option(
       '--handlers <file>',
-      'where to find handlers: a module whose default export is defineHandlers({...}) from quorate-cluster/worker, a Python file, a Python module such as shop.tasks, or a program that provides handlers; may be repeated',
+      'where to find handlers: a module whose default export is defineHandlers({...}), a Python file, a Python module such as shop.tasks, or a program that provides handlers; may be repeated',
       collect,
     )
     .option(

@@ -1,6 +1,9 @@
 /** What ends a long-running process, and how it reports its state. */
+
+import { existsSync } from 'node:fs';
 import { isatty } from 'node:tty';
 import type { MonotonicTime } from '../../model/time.js';
+import { shellQuote } from '../../protocol/run-text.js';
 import { type Clock, systemClock } from '../../shared/clock.js';
 import { EXIT, formatErrorMessage, toExitCode } from '../../terminal/exit.js';
 import { printStderr } from '../../terminal/output.js';
@@ -11,6 +14,16 @@ export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
 /** Whether npx or a script of npm has started this command. */
 export const isUnderNpm = (env = process.env): boolean =>
   /^['"]?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
+
+/**
+ * What the user types to run this program again. A user of npx may have no command `quorate`, and
+ * outside a project that has our package, `npx quorate` would download somebody else's package.
+ */
+export function formatOwnCommand(env = process.env, script = process.argv[1] ?? ''): string {
+  if (!isUnderNpm(env)) return 'quorate';
+  const isInProject = existsSync(`${env['npm_config_local_prefix']}/node_modules/.bin/quorate`);
+  return isInProject ? 'npx quorate' : `node ${shellQuote(script)}`;
+}
 
 /** The time within which npm or timeout(1) repeats a signal. */
 const FORWARDING_MS = 1000;

@@ -82,7 +82,7 @@ async function startApplication(t: Test, cluster: TestCluster, setup: Setup, fir
     const module = `${ROOT}/shop/${name}${++releases}.${isPython ? 'py' : 'mjs'}`;
     writeFileSync(module, (isPython ? toPython : toTypeScript)(handler, body));
 
-    const command = `${ROOT}/shop/node_modules/quorate/dist/bin/quorate.js`;
+    const command = `${ROOT}/shop/node_modules/quorate-cluster/dist/bin/quorate.js`;
     const worker = {
       ...(isContainer && CONTAINER),
       run: ['node', command, 'worker', '--handlers', module],

@@ -48,10 +48,10 @@ function addNodeImage(env: NodeJS.ProcessEnv, folder: string): void {
     cat > bin/npm <<'END'
 #!/bin/sh -e
 mkdir -p node_modules/.bin
-tar -xzf "$(grep -o 'quorate-.*tgz' package.json)"
-mv package node_modules/quorate
-chmod +x node_modules/quorate/dist/bin/quorate.js
-ln -s ../quorate/dist/bin/quorate.js node_modules/.bin/quorate
+tar -xzf "$(grep -o '[^:]*tgz' package.json)"
+mv package node_modules/quorate-cluster
+chmod +x node_modules/quorate-cluster/dist/bin/quorate.js
+ln -s ../quorate-cluster/dist/bin/quorate.js node_modules/.bin/quorate
 END
     chmod +x bin/npm
     tar -c . | docker import - node:24-slim`;

@@ -36,7 +36,7 @@ exec ${POSTGRES}/postgres "$@"
 /** Installs the shop in a private ROOT. Unlike the originals, every user can reach these files. */
 export function install(build = packageRoot()): void {
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'mode=755', 'tmpfs', ROOT]);
-  const [bin, library] = [`${ROOT}/bin`, `${ROOT}/shop/node_modules/quorate`];
+  const [bin, library] = [`${ROOT}/bin`, `${ROOT}/shop/node_modules/quorate-cluster`];
   cpSync(EXAMPLE, `${ROOT}/shop`, { recursive: true });
   for (const path of [bin, library]) mkdirSync(path, { recursive: true });
   execFileSync('mount', ['--bind', '-o', 'ro', build, library]);

@@ -81,7 +81,7 @@ t.test(
     const write = (name: string, text: string): void =>
       writeFileSync(join(terminal.home, name), text);
     mkdirSync(join(terminal.home, 'node_modules'));
-    symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate'));
+    symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate-cluster'));
     for (const name of ['typebox', 'ai', 'p-limit'])
       symlinkSync(
         join(packageRoot(), 'node_modules', name),

@@ -129,7 +129,7 @@ function openTerminal(t: Test, { inside }: Site): Terminal {
   const terminal = new Terminal(t);
   terminal.addProgram('quorate', `exec ${inside} '${process.execPath}' '${CLI}' "$@"`);
   mkdirSync(join(terminal.home, 'node_modules'));
-  symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate'));
+  symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate-cluster'));
   writeFileSync(
     join(terminal.home, 'function.mjs'),
     `${getBlock('// function.mjs')}console.log((await handler({ orderId: 7 })).id);`,

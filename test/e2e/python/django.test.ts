@@ -60,7 +60,7 @@ t.test('a Django project', NEEDS, async (t) => {
   // The first half of the guide uses `quorate dev`.
   const local = openTerminal({ QUORATE_MANAGERS: `127.0.0.1:${port}` });
   mkdirSync(join(project, 'node_modules'));
-  symlinkSync(packageRoot(), join(project, 'node_modules/quorate'));
+  symlinkSync(packageRoot(), join(project, 'node_modules/quorate-cluster'));
   await local.run(`'${PYTHON}' -m venv --system-site-packages --without-pip .venv`);
 
   await follow(local, 'Set up', 'Write and run a task', 'Run it on a schedule');

@@ -39,7 +39,7 @@ t.test('uv installs the wheel offline', needsPackages('ruff', 'mypy'), async (t)
   const uv = (...args: string[]) =>
     run(join(PYTHON, '../uv'), [...args, '--offline', '--no-cache'], { VIRTUAL_ENV: folder });
   await uv('venv', '--python', PYTHON, folder);
-  await uv('pip', 'install', '--no-index', '--find-links', '../dist/python', 'quorate');
+  await uv('pip', 'install', '--no-index', '--find-links', '../dist/python', 'quorate-cluster');
   const script = 'import quorate.client; print(quorate.__version__)';
   t.equal(await run(join(folder, 'bin/python'), ['-Ic', script]), `${packageVersion()}\n`);
 });

@@ -66,7 +66,7 @@ t.test('our own worker of an unsupported release is refused at its registration'
   for (const features of [['stopScope'], ['stopScope', 'release-0.9.0'], ['release-0.2.0']])
     await t.rejects(join('old', features), {
       code: 'invalidRequest',
-      message: /this worker is older than Quorate .*Upgrade the package/,
+      message: /this worker is older than Quorate .*Upgrade Quorate on/,
     });
   t.equal(cluster.state.nodes.size, 0);
 

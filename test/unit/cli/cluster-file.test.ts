@@ -185,11 +185,12 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
 
 t.test('a release is known by the content of its package', async (t) => {
   const folder = useFolder(t);
-  const getReleaseId = async (name: string, manifest: object, code = '') => {
+  const getReleaseId = async (name: string, manifest: object, code = '', units = 'systemd') => {
     const path = join(folder, name);
     const files = {
       'package/package.json': JSON.stringify(manifest),
       'package/dist/bin/quorate.js': code,
+      [`package/deploy/${units}/quorate.conf`]: '',
     };
     writeFileSync(path, await toArchive(files));
     return (await openRelease({ package: { path }, node: {} })).getId('x64');
@@ -199,7 +200,10 @@ t.test('a release is known by the content of its package', async (t) => {
   t.match(await getReleaseId('a', manifest), /^0\.12\.0-[0-9a-f]{12}$/);
   t.not(await getReleaseId('a', manifest), await getReleaseId('a', manifest, 'changed'));
 
-  await t.rejects(getReleaseId('b', { ...manifest, name: 'other' }), {
+  t.match(await getReleaseId('a', { name: '@shop/jobs', version: '0.13.0' }), /^0\.13\.0-/);
+
+  // Somebody else's package has the name `quorate` and a command of that name too.
+  await t.rejects(getReleaseId('b', { name: 'quorate', version: '1.4.0' }, '', 'other'), {
     message: containing('not a release of Quorate'),
   });
   await t.rejects(getReleaseId('c', { ...manifest, version: '0.11.0' }), {
@@ -214,13 +218,21 @@ t.test("a machine's build is the release if its files and its Node.js are the sa
   writeFileSync(node, 'any');
   writeFileSync(
     path,
-    await toArchive({ 'package/package.json': manifest, 'package/dist/bin/quorate.js': '' }),
+    await toArchive({
+      'package/package.json': manifest,
+      'package/dist/bin/quorate.js': '',
+      'package/deploy/systemd/quorate.conf': '',
+    }),
   );
   const withPinnedNode = await openRelease({ package: { path }, node: {} });
   const withOwnNode = await openRelease({ package: { path }, node: { x64: node } });
 
   const hash = (text: string): string => createHash('sha256').update(text).digest('hex');
-  const lines = [`${hash(manifest)}  package.json\n`, `${hash('')}  dist/bin/quorate.js\n`];
+  const lines = [
+    `${hash(manifest)}  package.json\n`,
+    `${hash('')}  dist/bin/quorate.js\n`,
+    `${hash('')}  deploy/systemd/quorate.conf\n`,
+  ];
   const runtime = withOwnNode.getRuntime('x64').id;
   // What a machine reports: the name of its release, a checksum of its files, and its Node.js.
   const build = { release: '0.12.0-aaaa', contents: hash(lines.sort().join('')), runtime };

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { loadHandlers } from '../../../src/worker/executors/handler/load-handlers.js';
 import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 
 t.test('the error for a handler file that cannot be loaded says how to fix it', async (t) => {
   // Outside this package, where the package name does not resolve.
@@ -21,9 +22,12 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
       "import { defineHandlers } from 'quorate-cluster/worker';\nexport default defineHandlers({});\n",
     ),
     {
-      message: /Cannot find package 'quorate'.*\. Run npm install quorate in .*quorate-handlers-/,
+      message: /Cannot find package .*\. Install it in .*quorate-handlers-/,
     },
   );
+  await t.rejects(load('old.mjs', "import 'quorate/worker';\n"), {
+    message: containing("Quorate's package is called quorate-cluster."),
+  });
 
   await t.rejects(load('b.mjs', "import 'another-package';\n"), {
     message: /^could not be loaded: Cannot find package 'another-package'[^\n]*b\.mjs$/,

@@ -85,7 +85,7 @@ const HISTORY_PAGE_BYTES = 1 << 20;
 const workerTooOldError = (ownRelease: string): QuorateError =>
   new QuorateError(
     'invalidRequest',
-    `this worker is older than Quorate ${OLDEST_VERSION.release}, and managers of ${ownRelease} do not support it. Upgrade the package quorate on this machine, or in the image of this application. See docs/operations/upgrade.md#from-a-clone-of-0110`,
+    `this worker is older than Quorate ${OLDEST_VERSION.release}, and managers of ${ownRelease} do not support it. Upgrade Quorate on this machine, or in the image of this application. See docs/operations/upgrade.md#from-a-clone-of-0110`,
   );
 
 export function workerHandlers(options: HandlersOptions) {

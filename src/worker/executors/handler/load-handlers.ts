@@ -1,6 +1,7 @@
 // A module of its own, because applications' bundlers warn about an `import` of a computed path.
 import { fileURLToPath } from 'node:url';
 import type { Handlers } from '../../../protocol/handlers.js';
+import { packageName } from '../../../shared/package.js';
 import { safeString } from '../executor.js';
 import { isHandler } from './describe.js';
 
@@ -17,7 +18,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
   const handlers = loaded.default;
   const isObject = typeof handlers === 'object' && handlers !== null;
   if (!isObject || !Object.values(handlers).every(isHandler))
-    throw new Error('its default export is not defineHandlers({...}) of quorate-cluster/worker');
+    throw new Error(`its default export is not defineHandlers({...}) of ${packageName()}/worker`);
   return handlers as Handlers;
 }
 
@@ -28,7 +29,11 @@ function formatHint(error: unknown, module: URL): string {
     return `. Node.js ${process.versions.node} cannot run TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION')
     return '. A program with handlers in another language must be executable (chmod +x)';
-  if (code === 'ERR_MODULE_NOT_FOUND' && message?.includes("package 'quorate'") === true)
-    return `. Run npm install quorate in ${fileURLToPath(new URL('.', module))}, or leave the import out: a plain object of functions will do, too`;
+
+  const isQuorateMissing = [packageName(), 'quorate'].some((name) =>
+    message?.includes(`package '${name}'`),
+  );
+  if (code === 'ERR_MODULE_NOT_FOUND' && isQuorateMissing)
+    return `. Quorate's package is called ${packageName()}. Install it in ${fileURLToPath(new URL('.', module))}, and import it under that name, or leave the import out: a plain object of functions will do, too`;
   return '';
 }

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
-import { requireUserDirectory } from '../../system/user-directories.js';
+import { requireUserDirectory } from '../shared/user-directories.js';
 import { invalidConfig } from '../terminal/exit.js';
 
 /**

@@ -2,8 +2,8 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { syncPath } from '../../system/sync.js';
-import { requireUserDirectory } from '../../system/user-directories.js';
 import { parseRecoveryKeys } from '../backups/keys.js';
+import { requireUserDirectory } from '../shared/user-directories.js';
 import { UsageError } from '../terminal/exit.js';
 import { createTokenFile } from '../terminal/token-file.js';
 

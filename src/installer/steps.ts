@@ -9,13 +9,13 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import pLimit from 'p-limit';
-import { requireUserDirectory } from '../../system/user-directories.js';
 import { clusterDigest } from '../client/fetch-ca.js';
 import { saveBackup } from '../manager/backups/file.js';
 import { MAX_VOTERS } from '../manager/members/reconcile.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
+import { requireUserDirectory } from '../shared/user-directories.js';
 import { print } from '../terminal/output.js';
 import { type ClusterApi, ignore } from './api.js';
 import type { Restore } from './backups/restore.js';

@@ -2,10 +2,10 @@
 import { mkdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
-import { findUserDirectory, requireUserDirectory } from '../../system/user-directories.js';
 import { createAddressPolicy } from '../client/learned-address.js';
 import { pinsCa } from '../protocol/token.js';
 import { tryParseObject, tryReadFile } from '../shared/try-read.js';
+import { findUserDirectory, requireUserDirectory } from '../shared/user-directories.js';
 
 /**
  * For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine.

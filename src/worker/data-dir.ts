@@ -5,8 +5,8 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { requireUserDirectory } from '../../system/user-directories.js';
 import { tryParseObject, tryReadFile } from '../shared/try-read.js';
+import { requireUserDirectory } from '../shared/user-directories.js';
 import { findOwnInstance } from './own-instance.js';
 
 export const KEYS_FILE = 'keys.json';

@@ -1,8 +1,8 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { findUserDirectory } from '../../../system/user-directories.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
+import { findUserDirectory } from '../../shared/user-directories.js';
 import { toErrorCode } from '../../terminal/exit.js';
 
 /**

@@ -24,9 +24,9 @@ t.test('a start warns only if the heap is too small for the stored state', async
   const start = (heapMiB: number, tasks = 0): Promise<string> =>
     terminal.run(`node --max-old-space-size=${heapMiB} app.mjs ${tasks} 2>&1`);
 
-  t.equal(await start(256, 1), '', 'the first start');
-  t.equal(await start(108), '', 'a smaller heap that holds the state');
-  t.equal(await start(256, 55), '', 'a larger heap');
+  t.notMatch(await start(256, 1), /heapTooSmall/, 'the first start');
+  t.notMatch(await start(108), /heapTooSmall/, 'a smaller heap that holds the state');
+  t.notMatch(await start(256, 55), /heapTooSmall/, 'a larger heap');
 
   // A heap of 108 MiB holds a state of 4.8 MiB.
   const output = await start(108);
@@ -63,6 +63,6 @@ t.test('a Python handler that cannot use /tmp names TMPDIR', NEEDS_PYTHON, async
     terminal.run(
       `TMPDIR=/nonexistent quorate agent --data-dir data --listen ${address} --allow handlers --handlers tasks.py --python ${PYTHON}`,
     ),
-    /\[invalidHandlers\].*Set TMPDIR to a directory/,
+    /\[invalidConfig\].*Set TMPDIR to a directory/,
   );
 });

@@ -10,7 +10,6 @@ import { existsSync, lstatSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join, resolve } from 'node:path';
 import { readLinkText, writeLinkText } from '../../../../system/entries.js';
-import { requireUserDirectory } from '../../../../system/user-directories.js';
 import {
   type AgentAccess,
   getAgentFolder,
@@ -23,6 +22,7 @@ import {
 import { QuorateError } from '../../../protocol/errors.js';
 import { parseToken } from '../../../protocol/token.js';
 import { sleep, systemClock } from '../../../shared/clock.js';
+import { requireUserDirectory } from '../../../shared/user-directories.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { printStderr } from '../../../terminal/output.js';
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { findHome } from '../../../../system/user-directories.js';
+import { findHome } from '../../../shared/user-directories.js';
 
 /** The fields of the engine's X-Registry-Auth header. */
 export interface RegistryLogin {

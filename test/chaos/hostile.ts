@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
 import { encodeFrameHeader, FRAME_TYPES, PREAMBLE } from '../../src/manager/peers/frames.js';
+import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { seededRandom } from '../support/seeded-random.js';
 import {
@@ -215,7 +216,7 @@ function hostileFrames(dice: RandomSource, { clusterId, serverId, name }: PeerId
     book: { index: 0, text: '' },
     purpose: dice.one(['messages', 'snapshot']),
     to: serverId,
-    maxVersion: 9,
+    maxVersion: getNewestVersion(VERSIONS),
   };
   const greeting = Buffer.from(
     JSON.stringify(dice.chance(0.5) ? hello : corrupted(dice, hello)) ?? '',

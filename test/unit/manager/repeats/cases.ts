@@ -7,7 +7,7 @@ import { createCa } from '../../../../src/manager/keys/certificates.js';
 import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../../src/manager/shared/roles.js';
 import { nodeId } from '../../../../src/model/ids.js';
-import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
 import type { ErrorCode } from '../../../../src/protocol/errors.js';
 import type { JsonRoute } from '../../../../src/protocol/routes.js';
 import { systemRandom } from '../../../../src/shared/random.js';
@@ -443,7 +443,7 @@ const CLUSTER_CASES: Record<string, Case> = {
     managers: 3,
     send: request('joinCluster', '', {
       ...{ clusterId: 'virtual', name: 'm4', key: 'k', labels: {} },
-      ...{ peer: 'm4:7201', api: 'http://m4:7101', maxVersion: OLDEST_VERSION.number },
+      ...{ peer: 'm4:7201', api: 'http://m4:7101', maxVersion: getNewestVersion(VERSIONS) },
     }),
   },
   removeManager: {

@@ -1,6 +1,7 @@
 name: Release
 
-# Pushing a tag such as v0.9.0 publishes that release. docs/internals/releasing.md describes the steps.
+# Pushing a tag such as v0.13.0 stages that release on npm. Nothing becomes public until the owner
+# has approved the release there. docs/internals/releasing.md describes the steps.
 on:
   push:
     tags: ['v[0-9]+.[0-9]+.[0-9]+']
@@ -15,7 +16,7 @@ jobs:
   # Everything that can fail runs here, before anything is published, and without any credentials.
   pack:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@v4
         with:
@@ -24,23 +25,34 @@ jobs:
         with:
           node-version: 24
       - run: .ci/release "$GITHUB_REF_NAME"
-      - name: Build the container image, and try it
+      - uses: docker/setup-qemu-action@v3
+        with:
+          platforms: arm64
+      - name: Build the container images, and try them
         run: |
-          cp quorate-*.tgz deploy/container/
-          docker build --tag quorate deploy/container
-          docker run --rm quorate --version | grep -F "${GITHUB_REF_NAME#v}"
-          docker save --output image.tar quorate
+          cp ./*.tgz deploy/container/
+          for arch in amd64 arm64; do
+            docker build --pull --platform "linux/$arch" --tag "quorate:$arch" deploy/container
+            run=(docker run --rm --platform "linux/$arch")
+            "${run[@]}" "quorate:$arch" --version | grep -F "${GITHUB_REF_NAME#v}"
+            # The storage's addon is the only part of the package that depends on the architecture.
+            "${run[@]}" --entrypoint node "quorate:$arch" --eval \
+              "require('module').createRequire(fs.realpathSync('/usr/local/bin/quorate'))('level')"
+          done
+          docker save --output image.tar quorate:amd64 quorate:arm64
       - run: SITE_BASE="${SITE_BASE:-/${GITHUB_REPOSITORY#*/}/}" make site
         env:
           SITE_BASE: ${{ vars.SITE_BASE }}
       - uses: actions/upload-pages-artifact@v3
         with:
           path: .out/site
+          # The default of one day could end before the owner has approved the release.
+          retention-days: 30
       - uses: actions/upload-artifact@v4
         with:
           name: release
           path: |
-            quorate-*.tgz
+            *.tgz
             image.tar
           if-no-files-found: error
 
@@ -50,7 +62,7 @@ jobs:
     timeout-minutes: 10
     environment: release
     permissions:
-      id-token: write # signs the provenance
+      id-token: write # logs in to npm as a trusted publisher, and signs the provenance
     steps:
       - uses: actions/setup-node@v4
         with:
@@ -58,17 +70,46 @@ jobs:
       - uses: actions/download-artifact@v4
         with:
           name: release
-      # This publishes the very file that was tried. The tag next keeps the release from those who
-      # just install quorate, until the owner promotes it.
-      - run: |
-          registry=$(npm config get registry)
-          npm config set "${registry#*:}:_authToken" "$NPM_TOKEN"
-          npm publish ./quorate-*.tgz --provenance --access public --tag next
+      - run: npm install --global 'npm@^11.15.0' # the first release that has `npm stage`
+      - name: Stage the file that was tried
+        run: |
+          # npm trusts a workflow only for a package that exists, so the first release needs a token.
+          if [[ -n $NPM_TOKEN ]]; then
+            registry=$(npm config get registry)
+            npm config set "${registry#*:}:_authToken" "$NPM_TOKEN"
+          fi
+
+          # The tag next keeps a release from ordinary installs, until the owner promotes it. The
+          # first release must not wait, because latest would be npm's placeholder, 0.0.0-stage.
+          name=$(tar -xzOf ./*.tgz package/package.json | jq -r .name)
+          latest=$(npm view "$name" version --json || true)
+          if [[ $latest =~ E404|0\.0\.0-stage ]]; then tag=latest; else tag=next; fi
+
+          npm stage publish ./*.tgz --provenance --access public --tag "$tag"
         env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
 
-  image:
+  # If the owner has not approved the release within six hours, this job fails. Run the failed jobs
+  # again after the approval.
+  approval:
     needs: npm
+    runs-on: ubuntu-latest
+    timeout-minutes: 355
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+      - name: Wait until npm serves the file that was tried
+        run: |
+          release=$(tar -xzOf ./*.tgz package/package.json | jq -r '.name + "@" + .version')
+          until served=$(npm view "$release" dist.integrity --prefer-online --silent) && [[ -n $served ]]; do
+            sleep 30
+          done
+          tried="sha512-$(openssl dgst -sha512 -binary ./*.tgz | base64 --wrap 0)"
+          [[ $served == "$tried" ]] || { echo "error: npm serves another file as $release" >&2; exit 1; }
+
+  image:
+    needs: approval
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -80,14 +121,17 @@ jobs:
       - run: |
           image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
           docker load --input image.tar
-          docker tag quorate "$image"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          docker push "$image"
+          for arch in amd64 arm64; do
+            docker tag "quorate:$arch" "$image-$arch"
+            docker push "$image-$arch"
+          done
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
         env:
           TOKEN: ${{ secrets.GITHUB_TOKEN }}
 
   site:
-    needs: npm
+    needs: approval
     runs-on: ubuntu-latest
     timeout-minutes: 10
     environment:

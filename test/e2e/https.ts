@@ -2,8 +2,9 @@
  * Runs deploy/traefik/traefik.yaml on a NetworkNode. Pebble, the test server of Let's Encrypt, issues
  * the certificates. It resolves every name to that node, and fetches each challenge from its port 80.
  */
+
 import { execFile, execFileSync, spawn, spawnSync } from 'node:child_process';
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest, type RequestOptions } from 'node:https';
 import { join } from 'node:path';
@@ -14,6 +15,7 @@ import { freePort } from '../../src/cli/lib/children.js';
 import type { NetworkNode } from '../engine/network-node.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../support/local-cluster.js';
+import { linkPackage } from '../support/own-package.js';
 import { packageRoot } from '../support/package-root.js';
 import { PrivateEngine } from '../support/private-engine.js';
 import { temporary, WAIT_MS, waitFor } from './cluster.js';
@@ -190,8 +192,7 @@ export async function prepareHttps(
     addImage(node.engine.env, folder),
   ]);
 
-  mkdirSync(join(folder, 'lib/node_modules'), { recursive: true });
-  symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate-cluster'));
+  linkPackage(join(folder, 'lib'));
   const terminal = new Terminal(t, {
     npm_config_prefix: folder,
     QUORATE_MANAGERS: addresses.map((address) => new URL(address).host).join(),

@@ -2,6 +2,7 @@
  * Types the examples of README.md as they stand, in an empty project, with the packed file. A
  * `text` block is what the command before it prints. Needs the npm registry and the ports 7101 to 7103.
  */
+
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
@@ -10,6 +11,7 @@ import { temporary, waitFor } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
 import t from '../exact-tap.js';
 import { skipIfDefaultPortsAreTaken } from '../support/default-ports.js';
+import { usePackedFile } from '../support/own-package.js';
 import { packageRoot } from '../support/package-root.js';
 import { expectCleanupAfterCtrlC } from './ctrl-c.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
@@ -57,7 +59,11 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
     README.filter(({ heading }) => heading === title).map(({ text }) => text);
   chmodSync(home, 0o755);
 
-  const [pack, ...install] = toCommands(getBlocks('Install').join(''));
+  const commands = toCommands(usePackedFile(getBlocks('Install').join(''), '~'));
+  // After the first publication, the README no longer packs the file by itself.
+  const isPack = (command: string): boolean => command.startsWith('npm pack');
+  const pack = commands.find(isPack) ?? 'npm pack --pack-destination ~';
+  const install = commands.filter((command) => !isPack(command));
   // Other tests use this build, so it must not be made again.
   const packed = await start(`${pack} --ignore-scripts`, packageRoot()).finish();
   t.match(packed, /^\S+\.tgz\n$/, 'npm pack prints one line');

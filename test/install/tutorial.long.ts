@@ -2,11 +2,13 @@
  * Follows docs/tutorial.md block by block, in an empty home directory with the packed file. What
  * the page asks for in words, such as Ctrl-C, is written here. Needs the npm registry.
  */
+
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { temporary } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
 import t from '../exact-tap.js';
+import { PACKED_FILE, usePackedFile } from '../support/own-package.js';
 import { packageRoot } from '../support/package-root.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
 import { Job } from './job.js';
@@ -47,7 +49,7 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
   t.comment('1. Install');
   // Other tests use this build, so it must not be made again.
   await start('npm pack --ignore-scripts --pack-destination ~', packageRoot()).finish();
-  await start(next('sh'), home).finish();
+  await start(usePackedFile(next('sh'), '~'), home).finish();
 
   t.comment('2. Run a task');
   save(next('ts'));
@@ -112,6 +114,6 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
   await dev.stop('SIGINT');
   t.notOk(existsSync(data), 'the data of the managers is deleted');
   await start(next('sh')).finish();
-  t.same(readdirSync(home), ['quorate-cluster-0.13.0.tgz']);
+  t.same(readdirSync(home), [PACKED_FILE]);
   t.same(blocks, [], 'every block was used');
 });

@@ -6,12 +6,13 @@
  * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
  * computer. `machine.run` runs a script as root, and rejects if the script fails.
  */
+
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageVersion } from '../../src/shared/package.js';
 import { skipWithout, startStore } from '../backups/stores.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';
+import { PACKED_FILE, usePackedFile } from '../support/own-package.js';
 import { runScript } from '../week/readme.js';
 import { runInBed } from './bed.js';
 import { editFile, getCommands, installGlobally, SECRETS } from './guide.js';
@@ -33,15 +34,15 @@ await runInBed(async (bed) => {
       const store = await startStore(t, 'minio', { host: '192.0.2.254' });
       const env = { ...bed.env, ...store.env, ...installGlobally(join(bed.home, 'global')) };
       const run = (command: string): Promise<string> => runScript(command, bed.home, env);
-      packBuild(join(bed.home, `quorate-cluster-${packageVersion()}.tgz`));
+      packBuild(join(bed.home, PACKED_FILE));
       writeFileSync(join(bed.home, 'secrets.env'), SECRETS);
 
       // Take the commands of the numbered sections. `installGlobally` has stood in for the first.
       const [install, copy = '', ...commands] = getCommands(/^\d/);
-      t.equal(install, `npm install --global ./quorate-cluster-${packageVersion()}.tgz`);
+      t.equal(usePackedFile(install ?? '', '.'), `npm install --global ./${PACKED_FILE}`);
       await run(copy);
       editFile(join(bed.home, 'cluster.yaml'), (text) =>
-        `node: ${process.execPath}\n${text}`
+        `node: ${process.execPath}\n${usePackedFile(text, '.')}`
           .replace('s3://my-bucket/hello', store.address.to)
           .replace('https://s3.example', store.address.endpoint)
           .replace('us-east-1', store.address.region)

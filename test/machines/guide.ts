@@ -1,9 +1,10 @@
 /** The commands and files of docs/guides/first-deployment.md, for the tests of its two halves. */
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CLI } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
-import { packageRoot } from '../support/package-root.js';
+import { linkPackage } from '../support/own-package.js';
 
 const blocks = BLOCKS.filter(({ page }) => page === 'docs/guides/first-deployment.md');
 
@@ -20,7 +21,7 @@ export const SECRETS = blocks.find(({ language }) => language === 'ini')?.text ?
 export function installGlobally(prefix: string): NodeJS.ProcessEnv {
   for (const folder of ['bin', 'lib/node_modules'])
     mkdirSync(join(prefix, folder), { recursive: true });
-  symlinkSync(packageRoot(), join(prefix, 'lib/node_modules/quorate-cluster'));
+  linkPackage(join(prefix, 'lib'));
   const script = `#!/bin/sh\nexec '${process.execPath}' '${CLI}' "$@"\n`;
   writeFileSync(join(prefix, 'bin/quorate'), script, { mode: 0o755 });
   return { PATH: `${prefix}/bin:${process.env['PATH']}`, npm_config_prefix: prefix };

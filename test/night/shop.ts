@@ -2,6 +2,7 @@
  * The bookshop on the machines of a test bed (test/machines), with its operator and everything
  * outside of the cluster.
  */
+
 import {
   copyFileSync,
   cpSync,
@@ -15,7 +16,6 @@ import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { packageVersion } from '../../src/shared/package.js';
 import { startStore, type TestStore } from '../backups/stores.js';
 import {
   ADD_TRAEFIK_SCRIPT,
@@ -28,6 +28,7 @@ import {
 import { startReceiver } from '../e2e/monitoring/receiver.js';
 import type { Bed, Machine } from '../machines/bed.js';
 import { editFile } from '../machines/guide.js';
+import { PACKED_FILE, usePackedFile } from '../support/own-package.js';
 import { INSTALLED } from '../week/install.js';
 import { MailServer, PaymentApi } from '../week/providers.js';
 import { getScript, getScripts, runScript } from '../week/readme.js';
@@ -118,12 +119,11 @@ export class Shop {
     this.#pebble = await startPebble(owner, this.#record, home, OUTSIDE);
 
     const [install = '', create = ''] = getScripts('Start a cluster');
-    const packed = `quorate-cluster-${packageVersion()}.tgz`;
-    copyFileSync(join('/srv/home', packed), join(home, packed));
+    copyFileSync(join('/srv/home', PACKED_FILE), join(home, PACKED_FILE));
     await this.run(install.replace(/^npm install.*/, ''), '.');
     const { to, endpoint } = this.#store.address;
     this.editClusterFile((text) =>
-      `node: ${process.execPath}\n${text}`
+      `node: ${process.execPath}\n${usePackedFile(text, '..')}`
         .replace('s3://my-bucket/bookshop', to)
         .replace('https://s3.example', endpoint)
         .replaceAll('.example', ''),

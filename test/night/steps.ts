@@ -2,11 +2,13 @@
  * The steps of the night. Each step gathers evidence, has verdict.ts judge that evidence, and leaves
  * a working shop. A step throws only if the night cannot continue.
  */
+
 import { ALERT_KINDS } from '../../src/model/alert-kinds.js';
 import { must } from '../../src/model/invariant.js';
 import { packageVersion } from '../../src/shared/package.js';
 import { BLOCKS } from '../e2e/pages.js';
 import type { Machine } from '../machines/bed.js';
+import { PACKED_FILE } from '../support/own-package.js';
 import { getScript, getSection } from '../week/readme.js';
 import type { Visit } from '../week/visitors.js';
 import { countLosses, type Losses } from './losses.js';
@@ -120,9 +122,7 @@ async function upgrade(shop: Shop): Promise<Record<string, Readings>> {
     oldProcesses.set(machine, await readInvocationId(machine, 'quorate-*'));
 
   await shop.run(`cp ${NEXT_PACKAGE} ..`);
-  shop.editClusterFile((text) =>
-    text.replace(`quorate-cluster-${packageVersion()}`, 'quorate-next'),
-  );
+  shop.editClusterFile((text) => text.replace(PACKED_FILE, 'quorate-next.tgz'));
   await shop.type('quorate cluster apply cluster.yaml');
 
   const replaced: Record<string, Readings> = {};
@@ -204,7 +204,7 @@ async function loseEverything(shop: Shop): Promise<StepResult> {
   shop.clusterBackupId = /^(\S+) .* is in the store$/m.exec(output)?.[1];
   const loss = await destroyMachines(shop);
 
-  const packed = /quorate-\S+\.tgz/.exec(await shop.run('cat cluster.yaml'))?.[0] ?? '';
+  const packed = /[\w.-]+\.tgz/.exec(await shop.run('cat cluster.yaml'))?.[0] ?? '';
   const files = ['cluster.yaml', 'prepare.sh', 'recovery-key'].map((name) => `bookshop/${name}`);
   shop.replaceComputer([packed, ...files]);
   await shop.rentMachines(['four', 'five', 'six']);

@@ -2,19 +2,12 @@
  * Installs the packed file, and uses it with the tools of real applications, unconfigured, against
  * a cluster with TLS. Arguments select checks by name. The tools are locked in tools/.
  */
+
 import assert from 'node:assert/strict';
 import { type ChildProcess, execFile, spawnSync } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { promisify } from 'node:util';
@@ -23,6 +16,7 @@ import type { ResponseOf } from '../../src/protocol/http.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { fetchWith } from '../e2e/http.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { linkPackage } from '../support/own-package.js';
 import { packageRoot } from '../support/package-root.js';
 import { temporary } from '../support/processes.js';
 import {
@@ -116,13 +110,9 @@ function writeWebpack(entry: string, path: string, externals = {}): string {
 }
 
 /** Makes a folder outside the project, in which Quorate is the only package. */
-function linkPackage(name: string): string {
+function createLinkedProject(name: string): string {
   const folder = join(OUTSIDE, `with-package-${name}`);
-  mkdirSync(join(folder, 'node_modules'), { recursive: true });
-  symlinkSync(
-    join(PROJECT, 'node_modules/quorate-cluster'),
-    join(folder, 'node_modules/quorate-cluster'),
-  );
+  linkPackage(folder, join(PROJECT, 'node_modules/quorate-cluster'));
   return folder;
 }
 
@@ -137,7 +127,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   async agent() {
     await expectOk('node agent.mjs');
     const bundle = 'esbuild --bundle --platform=node --minify agent.mjs';
-    const folder = linkPackage('esbuild');
+    const folder = createLinkedProject('esbuild');
     for (const [format, file] of Object.entries({ cjs: 'agent.cjs', esm: 'agent.mjs' })) {
       const build = `${bundle} --format=${format} --outfile=${folder}/${file}`;
       const start = `-C $OUTSIDE node ${folder}/${file}`;
@@ -148,7 +138,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   },
 
   async 'agent-bundlers'() {
-    const folder = linkPackage('bundlers');
+    const folder = createLinkedProject('bundlers');
     await expectOk(
       `ncc build agent.mjs --no-cache -e quorate-cluster/agent -o ${folder}/ncc`,
       `-C $OUTSIDE node ${folder}/ncc/index.mjs`,

@@ -3,6 +3,7 @@
  * Pebble. One agent with the settings of the guide's first machine stands in for the cluster, which
  * machines/guide.long.ts creates.
  */
+
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -10,11 +11,11 @@ import { join } from 'node:path';
 import { parse } from 'yaml';
 import { placeDependencies } from '../../../src/installer/release.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { packageVersion } from '../../../src/shared/package.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t from '../../exact-tap.js';
 import { editFile, getCommands, installGlobally, SECRETS } from '../../machines/guide.js';
 import { packBuild } from '../../machines/package.js';
+import { PACKED_FILE } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 import { REGISTRY } from '../../support/private-engine.js';
 import { runScript } from '../../week/readme.js';
@@ -29,7 +30,7 @@ const getSecret = (name: string): string => new RegExp(`${name}=(.*)`).exec(SECR
 
 /**
  * A stand-in for the official image of Node.js. The engine has no internet, so the image already
- * has Quorate's dependencies, and its `npm` only unpacks the file that package.json names.
+ * has Quorate's dependencies, and its `npm` only unpacks the packed file.
  */
 function addNodeImage(env: NodeJS.ProcessEnv, folder: string): void {
   const dependencies = [...placeDependencies(packageRoot())].map(
@@ -48,8 +49,8 @@ function addNodeImage(env: NodeJS.ProcessEnv, folder: string): void {
     cat > bin/npm <<'END'
 #!/bin/sh -e
 mkdir -p node_modules/.bin
-tar -xzf "$(grep -o '[^:]*tgz' package.json)"
-mv package node_modules/quorate-cluster
+mkdir -p node_modules/quorate-cluster
+tar -xzf *.tgz --strip-components 1 -C node_modules/quorate-cluster
 chmod +x node_modules/quorate-cluster/dist/bin/quorate.js
 ln -s ../quorate-cluster/dist/bin/quorate.js node_modules/.bin/quorate
 END
@@ -108,7 +109,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
 
     // `getCommands` selects the guide's commands by their heading. Step 1 creates the project.
     await runGuideCommand(getCommands(/^1/)[1] as string);
-    packBuild(join(project, `quorate-cluster-${packageVersion()}.tgz`));
+    packBuild(join(project, PACKED_FILE));
     writeFileSync(join(project, 'secrets.env'), SECRETS);
     editFile(join(project, 'hello.yaml'), (text) =>
       text

@@ -2,7 +2,8 @@
  * Runs the code fragments of docs/, and checks its JSON and YAML. guides.test.ts checks the types,
  * and runs the complete programs.
  */
-import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
+
+import { symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
 import { Compile } from 'typebox/compile';
@@ -12,6 +13,7 @@ import { readClusterFile } from '../../../src/installer/file.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
 import { isStackPage } from '../../doc-pages.js';
 import t from '../../exact-tap.js';
+import { linkPackage } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 import { promtool } from '../../unit/metrics/rules.js';
 import { TestCluster } from '../cluster.js';
@@ -80,8 +82,7 @@ t.test(
     const terminal = new Terminal(t);
     const write = (name: string, text: string): void =>
       writeFileSync(join(terminal.home, name), text);
-    mkdirSync(join(terminal.home, 'node_modules'));
-    symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate-cluster'));
+    linkPackage(terminal.home);
     for (const name of ['typebox', 'ai', 'p-limit'])
       symlinkSync(
         join(packageRoot(), 'node_modules', name),

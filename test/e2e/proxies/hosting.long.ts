@@ -2,9 +2,10 @@
  * Follows docs/operations/hosting.md with a real nginx and a real Traefik. The users are in a
  * network namespace of their own, from which only the proxy can be reached.
  */
+
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/children.js';
 import { callUnverified } from '../../../src/client/fetch-ca.js';
@@ -13,7 +14,7 @@ import { openBrowser } from '../../browser/browser.js';
 import { rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
-import { packageRoot } from '../../support/package-root.js';
+import { linkPackage } from '../../support/own-package.js';
 import { CLI, temporary, waitFor } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
@@ -128,8 +129,7 @@ async function startProxy(t: Test, site: Site, kind: 'nginx' | 'traefik', manage
 function openTerminal(t: Test, { inside }: Site): Terminal {
   const terminal = new Terminal(t);
   terminal.addProgram('quorate', `exec ${inside} '${process.execPath}' '${CLI}' "$@"`);
-  mkdirSync(join(terminal.home, 'node_modules'));
-  symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate-cluster'));
+  linkPackage(terminal.home);
   writeFileSync(
     join(terminal.home, 'function.mjs'),
     `${getBlock('// function.mjs')}console.log((await handler({ orderId: 7 })).id);`,

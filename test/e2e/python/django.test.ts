@@ -1,8 +1,10 @@
 /** Follows docs/guides/django.md, and then tries its project with PostgreSQL, Sentry and SQLAlchemy. */
-import { appendFileSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs';
+
+import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/children.js';
 import t from '../../exact-tap.js';
+import { linkPackage } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 import { startPostgres } from '../../support/postgres.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
@@ -59,8 +61,7 @@ t.test('a Django project', NEEDS, async (t) => {
 
   // The first half of the guide uses `quorate dev`.
   const local = openTerminal({ QUORATE_MANAGERS: `127.0.0.1:${port}` });
-  mkdirSync(join(project, 'node_modules'));
-  symlinkSync(packageRoot(), join(project, 'node_modules/quorate-cluster'));
+  linkPackage(project);
   await local.run(`'${PYTHON}' -m venv --system-site-packages --without-pip .venv`);
 
   await follow(local, 'Set up', 'Write and run a task', 'Run it on a schedule');

@@ -2,12 +2,13 @@
  * docs/guides/first-deployment.md promises a number of commands, which this file counts.
  * `getCommands` returns those of the sections whose heading matches. Two long tests run them.
  */
+
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../exact-tap.js';
 import { getCommands } from '../../machines/guide.js';
 import { containing } from '../../pattern.js';
+import { PACKED_FILE, usePackedFile } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 
 t.test('the first release takes thirteen commands, and a later release takes two', async (t) => {
@@ -24,7 +25,7 @@ t.test('the first release takes thirteen commands, and a later release takes two
     t.match(command, /^quorate (tokens create|ca) [^|]*\| quorate secrets set \w+ \w+$/);
 });
 
-t.test('the examples name the packed file of this release', async (t) => {
+t.test('the examples name this release', async (t) => {
   for (const file of [
     'ai-agent/package.json',
     'hello/cluster.yaml',
@@ -32,8 +33,8 @@ t.test('the examples name the packed file of this release', async (t) => {
     'bookshop/cluster.yaml',
   ])
     t.match(
-      readFileSync(join(packageRoot(), 'examples', file), 'utf8'),
-      containing(`quorate-cluster-${packageVersion()}.tgz`),
+      usePackedFile(readFileSync(join(packageRoot(), 'examples', file), 'utf8'), '.'),
+      containing(PACKED_FILE),
       file,
     );
 });

@@ -1,3 +1,5 @@
+import type { KeyRange } from './storage.js';
+
 /**
  * The port to a disk. A device is an ordered key-value store with atomic batches. Beside the store
  * it records how far the store has got, so that lost batches can be noticed (position.ts). That
@@ -27,6 +29,8 @@ export interface Device {
   readonly damage: string | null;
   /** Set if the device has dropped an unreadable last write, until `repaired` is called. */
   readonly droppedTail?: DroppedTail | null;
+  /** A device without this property is always verified completely when it is opened. */
+  readonly deferral?: Deferral;
   /** Records durably that the damage was repaired. */
   repaired(): Promise<void>;
   /** Stores the identity durably. This is called only at first boot, before any other write. */
@@ -66,6 +70,22 @@ export interface Device {
    */
   release?(value: Uint8Array): void;
   close(): Promise<void>;
+}
+
+/** The part of the checks that a start may leave for later (deferred-tables.ts). */
+export interface Deferral {
+  /** The keys of the state that this start may skip, or null if it must verify everything. */
+  readonly range: KeyRange | null;
+  /**
+   * Verifies the files that were skipped, and yields after each file. Throws `storageDamaged`. Until
+   * this has ended, `pages` may overlook a record of the range or show an old value, but `get` is
+   * always right.
+   */
+  verifyFiles(): AsyncIterable<void>;
+  /** Records that all files and records have been verified. */
+  markVerified(): void;
+  /** Makes the next start verify everything first. Never throws. */
+  markSuspect(): void;
 }
 
 /** The unreadable end of a file, which was cut off when the device was opened. */

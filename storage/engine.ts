@@ -16,7 +16,7 @@
 
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex } from '../raft/ids.js';
-import { type Device, type DeviceBatch, toRange } from './device.js';
+import { type Deferral, type Device, type DeviceBatch, toRange } from './device.js';
 import { decodeHead, type Head, serializeHead } from './head.js';
 import { describeKey, generationEnd, HEAD_KEY, logKey, parseStateKey, stateKey } from './keys.js';
 import { Overlay } from './overlay.js';
@@ -29,7 +29,7 @@ import {
   settledPosition,
   withReach,
 } from './position.js';
-import { formatErrorChain, readPages } from './read.js';
+import { formatErrorChain, readPages, verifyRecords } from './read.js';
 import {
   damaged,
   decodeLogRecord,
@@ -42,6 +42,7 @@ import { type EngineOptions, type OpenResult, openDevice } from './recover.js';
 import { ChunkReader, ChunkSource } from './snapshots.js';
 import { Stage } from './stage.js';
 import {
+  type KeyRange,
   type LocalSnapshot,
   type RecoveredState,
   type SnapshotOptions,
@@ -273,6 +274,7 @@ class Engine implements Storage {
     try {
       return this.#device.get(key, null);
     } catch (error) {
+      if (error instanceof StorageError) throw error;
       throw damaged(`Reading the ${describeKey(key)} failed: ${formatErrorChain(error)}`, error);
     }
   }
@@ -355,7 +357,7 @@ class Engine implements Storage {
     const source = new ChunkSource(
       { clusterId, meta, id },
       range,
-      (gte) => readPages(records.pages({ ...range, gte }, view), 'the state'),
+      (gte) => this.#confirm(readPages(records.pages({ ...range, gte }, view), 'the state')),
       mapValue,
     );
 
@@ -368,18 +370,50 @@ class Engine implements Storage {
         const encoded = records.get(key, view);
         return encoded === undefined ? undefined : decodeRecord(key, encoded);
       },
-      scan: ({ gte, lt }) =>
-        decodePages(
-          records.pages(
-            { ...range, gte: stateKey(head.generation, gte), lt: stateKey(head.generation, lt) },
-            view,
-          ),
-        ),
+      scan: ({ gte, lt }) => {
+        const keys = { gte: stateKey(head.generation, gte), lt: stateKey(head.generation, lt) };
+        const pages = records.pages({ ...range, ...keys }, view);
+        const deferred = device.deferral?.range;
+        const hasDeferredKeys = deferred != null && gte < deferred.lt && lt > deferred.gte;
+        return decodePages(hasDeferredKeys ? this.#confirm(pages) : pages);
+      },
       close: () => {
         closed ??= view.close();
         return closed;
       },
     };
+  }
+
+  /**
+   * Passes the pages on, but ends only when all files have been verified, because a damaged file may
+   * have hidden a record. Nobody uses a snapshot, a backup or a digest that has not reached its end.
+   */
+  async *#confirm<Page>(pages: AsyncIterable<Page>): AsyncGenerator<Page> {
+    yield* pages;
+    for await (const _ of this.#device.deferral?.verifyFiles() ?? []) this.#assertUsable();
+  }
+
+  verifyDeferred(): AsyncIterable<void> | null {
+    const { deferral } = this.#device;
+    return deferral?.range == null ? null : this.#verifyRange(deferral, deferral.range);
+  }
+
+  /**
+   * The files come first, because LevelDB may abort on a damaged file. Intact files are not enough:
+   * if a compaction has copied a damaged record, only the record's own checksum shows that.
+   */
+  async *#verifyRange(deferral: Deferral, { gte, lt }: KeyRange): AsyncGenerator<void> {
+    yield* deferral.verifyFiles();
+
+    const { generation } = this.#head;
+    const range = toRange(stateKey(generation, gte), stateKey(generation, lt), PAGE_BYTES);
+    yield* verifyRecords(this.#device, range);
+    this.#assertUsable();
+    deferral.markVerified();
+  }
+
+  markSuspect(): void {
+    this.#device.deferral?.markSuspect();
   }
 
   async stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage> {

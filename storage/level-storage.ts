@@ -5,7 +5,7 @@
  *
  * 1. Check in the position file that the directory belongs to this server.
  * 2. Verify LevelDB's files (leveldb-files.ts), and cut off a *torn tail*, which is a last write
- *    that a crash has left unfinished.
+ *    that a crash has left unfinished. Some tables may be left for later (deferred-tables.ts).
  * 3. Open LevelDB. If it is damaged, move it aside and begin an empty database, which the other
  *    managers will fill.
  * 4. Hand the result to engine.ts as a device.
@@ -20,6 +20,7 @@ import type { ServerId } from '../raft/ids.js';
 import { isOpenExclusively } from '../system/folder-lock.js';
 import { pinAddon } from './addon.js';
 import { type Compactable, Compactor } from './compactor.js';
+import { DeferredTables } from './deferred-tables.js';
 import type { Device, DeviceRecord, DroppedTail, ReadView, ScanRange } from './device.js';
 import {
   DATABASE,
@@ -215,17 +216,18 @@ async function openLevelDevice(
 async function openChecked(
   directory: DataDirectory,
   positionFile: PositionFile,
-  owner: Owner,
-): Promise<{ readonly database: Database; readonly droppedTail: DroppedTail | null }> {
+  options: LevelStorageOptions,
+): Promise<Pick<LevelDeviceParts, 'database' | 'droppedTail' | 'deferral'>> {
   if (directory.damage !== null) throw damaged(directory.damage);
 
+  const deferral = new DeferredTables(directory.databasePath, options.deferrable ?? null);
   const newest = newestPosition(positionFile);
   const slots = { slots: positionFile.slots, note: positionFile.note, boot: readBootId() };
   const hasAcknowledgedEntries = (head: Head) =>
     newest !== null && hasAllEntries(head, newest, slots);
   // Without a readable position, any batch may have been acknowledged.
   const acknowledged = newest?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
-  const findTails = () => findTornTails(directory, acknowledged);
+  const findTails = () => findTornTails(directory, acknowledged, deferral);
 
   // Tails are dropped only while holding the lock. Without the lock, what looks like a torn tail
   // may be a write that another process is making.
@@ -239,10 +241,10 @@ async function openChecked(
   const droppedTail = hasTails
     ? await withLock(directory, repairTails)
     : await dropTails(directory, [], hasAcknowledgedEntries);
-  return {
-    database: await openDatabase(directory, owner, { createIfMissing: false }),
-    droppedTail,
-  };
+
+  await deferral.begin();
+  const database = await openDatabase(directory, options, { createIfMissing: false });
+  return { database, droppedTail, deferral };
 }
 
 /**
@@ -313,10 +315,14 @@ async function openDatabase(
  * Verifies LevelDB's files, and rejects with `storageDamaged` for anything worse than torn tails.
  * `acknowledged` is the number of the last batch that is known to be acknowledged.
  */
-async function findTornTails(directory: DataDirectory, acknowledged: number): Promise<TornTail[]> {
+async function findTornTails(
+  directory: DataDirectory,
+  acknowledged: number,
+  { defer }: DeferredTables,
+): Promise<TornTail[]> {
   let before = await readManifestVersion(directory);
   for (;;) {
-    const found = await inspectFiles(directory.databasePath, acknowledged).catch(
+    const found = await inspectFiles(directory.databasePath, acknowledged, defer).catch(
       (error: NodeJS.ErrnoException) => {
         if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
         throw toOpenError(directory, error);
@@ -357,6 +363,8 @@ interface LevelDeviceParts {
   readonly onSynced: (() => void) | null;
   readonly damage?: string | null;
   readonly droppedTail?: DroppedTail | null;
+  /** A new database has nothing to defer. */
+  readonly deferral?: DeferredTables;
 }
 
 /**
@@ -376,6 +384,7 @@ class LevelDevice implements Device {
   readonly #onSynced: (() => void) | null;
   readonly damage: string | null;
   readonly droppedTail: DroppedTail | null;
+  readonly deferral: DeferredTables;
   readonly boot = readBootId();
   #positionFile: PositionFile | null;
   readonly compactor: Compactor;
@@ -390,6 +399,7 @@ class LevelDevice implements Device {
       droppedTail = null,
     } = parts;
     this.droppedTail = droppedTail;
+    this.deferral = parts.deferral ?? new DeferredTables(directory.databasePath, null);
     this.#directory = directory;
     this.#database = database;
     this.compactor = new Compactor(database as Database & Compactable, directory.isNew);
@@ -448,6 +458,7 @@ class LevelDevice implements Device {
   }
 
   get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined {
+    this.deferral.verifyKey(key);
     return view === null
       ? this.#database.getSync(key as Buffer)
       : this.#database.getSync(key as Buffer, { snapshot: (view as LevelReadView).snapshot });

@@ -23,6 +23,7 @@ import {
   parseManifest,
   readLog,
   selectLogs,
+  type TableInfo,
   toFileName,
 } from './leveldb/log.js';
 import { findBlockDamage, readFirstVersion } from './leveldb/table.js';
@@ -43,11 +44,12 @@ export interface TornTail {
 /**
  * Inspects LevelDB's files without changing them. Returns a description of the first damage that it
  * finds, or else the tails to drop. `acknowledged` is the sequence number of the newest head that
- * is known to be acknowledged.
+ * is known to be acknowledged. If `defer` returns true for a table, that table is not read.
  */
 export async function inspectFiles(
   path: string,
   acknowledged: number,
+  defer: (name: string, table: TableInfo) => boolean = () => false,
 ): Promise<string | TornTail[]> {
   const file = (await fsp.readFile(join(path, 'CURRENT'), 'latin1')).trimEnd();
   if (!/^MANIFEST-\d+$/.test(file))
@@ -64,7 +66,7 @@ export async function inspectFiles(
     if (!mayBeUnsynced) return `${file} does not match its checksums`;
   }
 
-  const tableDamage = await findTableDamage(path, names, manifest);
+  const tableDamage = await inspectTables(path, names, manifest, defer);
   if (tableDamage !== null) return tableDamage;
 
   const logFiles = selectLogs(names, manifest.logNumber);
@@ -76,36 +78,53 @@ export async function inspectFiles(
   ];
 }
 
-async function findTableDamage(
+async function inspectTables(
   path: string,
   names: readonly string[],
-  manifest: Manifest,
+  { tables }: Manifest,
+  defer: (name: string, table: TableInfo) => boolean,
 ): Promise<string | null> {
-  // PERF: one buffer serves all tables, because fresh memory costs more time than the read.
-  const buffer = allocatePages(
-    [...manifest.tables.values()].reduce((most, { bytes }) => Math.max(most, bytes), 0),
-  );
-  for (const [name, { bytes }] of manifest.tables) {
+  const buffer = allocatePages(tables.values());
+  for (const [name, table] of tables) {
     if (!names.includes(name)) return `table file ${name} is missing`;
-    const table = buffer.subarray(0, bytes);
-    const size = await readInto(join(path, name), table);
-    if (size !== bytes) return `table file ${name} has ${size} bytes instead of ${bytes}`;
-    const description = findBlockDamage(table);
-    if (description !== null) return `table file ${name}: ${description}`;
+    if (defer(name, table)) continue;
+
+    const content = buffer.subarray(0, table.bytes);
+    const size = await readInto(join(path, name), content);
+    const damage = findTableDamage(name, table.bytes, content, size);
+    if (damage !== null) return damage;
   }
   return null;
 }
 
+/** Describes the first damage in a table, or returns null. `size` is the size of its file. */
+export function findTableDamage(
+  name: string,
+  expectedSize: number,
+  content: Buffer,
+  size: number,
+): string | null {
+  if (size !== expectedSize)
+    return `table file ${name} has ${size} bytes instead of ${expectedSize}`;
+  const description = findBlockDamage(content);
+  return description === null ? null : `table file ${name}: ${description}`;
+}
+
 /**
- * PERF: when glibc frees a block of up to 32 MiB, it raises its thresholds for returning memory to
+ * Returns a buffer that can hold any of the tables. PERF: one buffer serves all tables, because
+ * fresh memory costs more time than the read.
+ *
+ * When glibc frees a block of up to 32 MiB, it raises its thresholds for returning memory to
  * the system, for the rest of the life of the process (mallopt(3)). So we allocate a larger block,
  * which does not have that effect. The pages of the block that are never touched cost nothing.
  */
-const allocatePages = (bytes: number): Buffer =>
-  Buffer.allocUnsafeSlow(bytes === 0 ? 0 : Math.max(bytes, 33 << 20));
+export function allocatePages(tables: Iterable<TableInfo>): Buffer {
+  const largest = [...tables].reduce((most, { bytes }) => Math.max(most, bytes), 0);
+  return Buffer.allocUnsafeSlow(largest === 0 ? 0 : Math.max(largest, 33 << 20));
+}
 
 /** Fills `target` from the beginning of a file. Returns the size of the file. */
-async function readInto(path: string, target: Buffer): Promise<number> {
+export async function readInto(path: string, target: Buffer): Promise<number> {
   const file = await fsp.open(path);
   try {
     for (let offset = 0; offset < target.length; ) {

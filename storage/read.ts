@@ -1,8 +1,8 @@
-import { type Device, toRange } from './device.js';
+import { type Device, type ScanRange, toRange } from './device.js';
 import type { Head } from './head.js';
 import { END_KEY, generationEnd, parseGeneration, parseStateKey, stateKey } from './keys.js';
 import { damaged, decodeRecord } from './record.js';
-import { StorageError } from './storage.js';
+import { type KeyRange, StorageError } from './storage.js';
 
 /**
  * Receives verified records of the state, in the order of their keys. A value is valid only during
@@ -10,16 +10,46 @@ import { StorageError } from './storage.js';
  */
 export type StateVisitor = (key: string, value: Uint8Array) => void;
 
-/** Verifies the checksum of every record of the live state. Throws `storageDamaged`. */
-export async function verifyState(device: Device, head: Head, visit?: StateVisitor): Promise<void> {
-  const live = toRange(stateKey(head.generation, ''), generationEnd(head.generation));
-  for await (const page of readAhead(readPages(device.pages(live, null), 'the state'))) {
+/**
+ * Verifies the checksum of every record of the live state, except for the records in `skipped`.
+ * Throws `storageDamaged`.
+ */
+export async function verifyState(
+  device: Device,
+  { generation }: Head,
+  visit?: StateVisitor,
+  skipped: KeyRange | null = null,
+): Promise<void> {
+  const [first, end] = [stateKey(generation, ''), generationEnd(generation)];
+  const ranges =
+    skipped === null
+      ? [toRange(first, end)]
+      : [
+          toRange(first, stateKey(generation, skipped.gte)),
+          toRange(stateKey(generation, skipped.lt), end),
+        ];
+  for (const range of ranges) await finish(verifyRecords(device, range, visit));
+}
+
+/** Verifies the checksums of the records in a range, and yields after each page. */
+export async function* verifyRecords(
+  device: Device,
+  range: ScanRange,
+  visit?: StateVisitor,
+): AsyncGenerator<void> {
+  for await (const page of readAhead(readPages(device.pages(range, null), 'the state'))) {
     for (const [key, value] of page) {
       const body = decodeRecord(key, value);
       visit?.(parseStateKey(key), body);
       device.release?.(value);
     }
+    yield;
   }
+}
+
+/** Runs all slices of a check without a pause. */
+export async function finish(slices: AsyncIterable<void>): Promise<void> {
+  for await (const _ of slices);
 }
 
 /**

@@ -6,7 +6,8 @@
  * 1. The identity belongs to this server.
  * 2. The head matches the position file, so no acknowledged batch is missing (position.ts).
  * 3. The log is an unbroken chain of checksums, and ends where the head says.
- * 4. Every record of the state matches its checksum.
+ * 4. Every record of the state matches its checksum. If the device allows it, one range of records
+ *    is left for later (deferred-tables.ts).
  *
  * If a check finds damage, repair.ts drops the damaged data, and the checks run once more.
  */
@@ -34,7 +35,14 @@ import {
   settledPosition,
   slotToOverwrite,
 } from './position.js';
-import { newestGeneration, readAhead, readPages, type StateVisitor, verifyState } from './read.js';
+import {
+  finish,
+  newestGeneration,
+  readAhead,
+  readPages,
+  type StateVisitor,
+  verifyState,
+} from './read.js';
 import {
   damaged,
   decodeLogRecord,
@@ -45,7 +53,7 @@ import {
   toEntry,
 } from './record.js';
 import { repairDevice } from './repair.js';
-import { type LogSize, StorageError, type StorageIdentity } from './storage.js';
+import { type KeyRange, type LogSize, StorageError, type StorageIdentity } from './storage.js';
 
 export interface EngineOptions {
   readonly clusterId: string;
@@ -63,6 +71,11 @@ export interface EngineOptions {
    * and only the last pass shows the state that was really opened.
    */
   readonly visitState?: () => StateVisitor;
+  /**
+   * The keys of the state that need not be verified before the storage is used. The caller must not
+   * scan them with `scanState`, and must run `verifyDeferred` afterwards.
+   */
+  readonly deferrable?: KeyRange;
   /** Returns a random incarnation for a new directory. Called at first boot. */
   readonly randomIncarnation: () => string;
 }
@@ -112,6 +125,8 @@ async function openOrRepair(device: Device, options: EngineOptions): Promise<Ope
     return await openIntact(device, options);
   } catch (error) {
     if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
+    // A repair keeps the files of the database, so all of them must be intact.
+    if (device.deferral !== undefined) await finish(device.deferral.verifyFiles());
     await repairDevice(device, options, error);
     return {
       ...(await openIntact(device, options)),
@@ -137,7 +152,9 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
   const identity = verifyBothIdentities(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
   const log = await checkLog(device, head, options.maxTailBytes);
-  await verifyState(device, head, options.visitState?.());
+  const skipped = device.deferral?.range ?? null;
+  await verifyState(device, head, options.visitState?.(), skipped);
+  if (skipped === null) device.deferral?.markVerified();
 
   return {
     identity,

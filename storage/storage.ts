@@ -99,9 +99,13 @@ export interface SnapshotOptions {
   readonly overlay?: { readonly changes: readonly StateChange[]; readonly applied: SnapshotMeta };
 }
 
-export interface StateRange {
+/** The keys of the state with gte <= key < lt. */
+export interface KeyRange {
   readonly gte: string;
   readonly lt: string;
+}
+
+export interface StateRange extends KeyRange {
   readonly limit: number;
   readonly reverse: boolean;
 }
@@ -116,7 +120,7 @@ export interface LocalSnapshot extends SnapshotReader {
   /**
    * Yields the records with gte <= key < lt in key order. The values do not go through `mapValue`.
    */
-  scan(range: Pick<StateRange, 'gte' | 'lt'>): AsyncIterable<readonly [string, Uint8Array]>;
+  scan(range: KeyRange): AsyncIterable<readonly [string, Uint8Array]>;
 }
 
 /**
@@ -167,6 +171,17 @@ export interface Storage {
    * their records are kept. Pass `source` to change that when restoring a backup.
    */
   stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage>;
+  /**
+   * Returns the check of the records that were skipped when the storage was opened, or null if none
+   * were. Each turn of a loop over the result does a few milliseconds of the work, and may throw
+   * `storageDamaged`. The other methods can be used meanwhile, and never return damaged data.
+   */
+  verifyDeferred(): AsyncIterable<void> | null;
+  /**
+   * Makes the next start verify everything before it serves, which is when damage can be repaired.
+   * Never throws.
+   */
+  markSuspect(): void;
   /** Waits for the pending write, then closes. */
   close(): Promise<void>;
 }

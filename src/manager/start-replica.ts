@@ -7,6 +7,7 @@ import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
 import { type LevelStorage, openLevelStorage } from '../../storage/level-storage.js';
 import { PeerStore, recordBoot } from '../../storage/peer-book.js';
 import type { Storage } from '../../storage/storage.js';
+import { PAYLOAD_RANGE } from '../cluster/codec/records.js';
 import { FinishedPreload } from '../cluster/state/restore.js';
 import { backlogBytes } from '../cluster/state/usage.js';
 import type { Histogram } from '../metrics/histogram.js';
@@ -135,6 +136,7 @@ async function openStorage(
     maxTailBytes: DEFAULT_OPTIONS.maxApplyBytes,
     isAlone: config.isAlone === true,
     visitState: () => preload.begin(),
+    deferrable: PAYLOAD_RANGE,
     bootstrap,
     randomIncarnation: () => v4({ random: uuidBytes(random) }),
   });

@@ -15,6 +15,8 @@ export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram)
     scanState: (range) => storage.scanState(range),
     openSnapshot: (options) => storage.openSnapshot(options),
     stageSnapshot: (meta) => storage.stageSnapshot(meta),
+    verifyDeferred: () => storage.verifyDeferred(),
+    markSuspect: () => storage.markSuspect(),
     close: () => storage.close(),
   };
 }

@@ -500,8 +500,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   storageDamaged: [
     'startup',
-    'The data is too corrupted for an automatic repair',
-    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [alerts.md](../operations/alerts.md#managersilent) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore.md](../operations/restore.md#salvage-a-damaged-directory) describes',
+    'The data on disk is corrupted',
+    'Start the manager again. If that fails too, let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [alerts.md](../operations/alerts.md#managersilent) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore.md](../operations/restore.md#salvage-a-damaged-directory) describes',
   ],
   snapshotDamaged: [
     'startup',

@@ -1,6 +1,9 @@
+import { PAYLOAD_RANGE } from '../../src/cluster/codec/records.js';
 import type { Clock } from '../../src/shared/clock.js';
 import { fraction, type Random } from '../../src/shared/random.js';
+import { MAX_UNVERIFIED_STARTS } from '../../storage/deferred-tables.js';
 import type {
+  Deferral,
   Device,
   DeviceBatch,
   DeviceRecord,
@@ -9,9 +12,11 @@ import type {
 } from '../../storage/device.js';
 import { openStorage } from '../../storage/engine.js';
 import { decodeHead, headHash } from '../../storage/head.js';
+import { stateKey } from '../../storage/keys.js';
 import { decodePosition, isHeadConsistent, newestPosition } from '../../storage/position.js';
+import { isRecordIntact } from '../../storage/record.js';
 import type { EngineOptions } from '../../storage/recover.js';
-import { type Storage, StorageError } from '../../storage/storage.js';
+import { type KeyRange, type Storage, StorageError } from '../../storage/storage.js';
 
 export interface SimDiskOptions {
   readonly clock: Clock;
@@ -31,12 +36,16 @@ export interface SimDiskOptions {
  *   whether its slot or note does.
  * - If the whole machine crashes, the note may be torn or revert to any older value.
  * - A crash may lose the latest unsynced batches, until a later synced batch completes.
+ * - A start defers the check of the payloads whenever there are any, although LevelDB does so only
+ *   if they fill a table.
  * - Reads take no virtual time. Writes take `writeMs`.
  */
 export class SimDisk {
   readonly #options: SimDiskOptions;
   readonly #image = new Image();
   #device: SimDevice | null = null;
+  /** The keys and values of the records in which a bit was flipped. */
+  readonly #flipped: [string, Uint8Array][] = [];
   /** Synced batches since the disk was made. */
   syncCount = 0;
 
@@ -52,7 +61,7 @@ export class SimDisk {
     if (this.#device?.alive === true)
       throw new StorageError('storageLocked', 'sim disk: in use by another process');
 
-    const device = new SimDevice(this.#image, this.#options, () => {
+    const device = new SimDevice(this.#image, this.#options, options.deferrable, () => {
       this.syncCount += 1;
     });
     this.#device = device;
@@ -135,7 +144,16 @@ export class SimDisk {
     const bit = random.uint32() % (value.byteLength * 8);
     value[bit >> 3] = (value[bit >> 3] as number) ^ (1 << (bit & 7));
     this.#image.records.set(key, value);
+    this.#flipped.push([key, value]);
     return `bit ${bit} of ${JSON.stringify(key)}`;
+  }
+
+  /** Whether a payload of the live state has a flipped bit, which a start may not have noticed. */
+  get hasRottenPayload(): boolean {
+    return this.#flipped.some(
+      ([key, value]) =>
+        this.#image.records.get(key) === value && key.startsWith(this.#image.payloadPrefix),
+    );
   }
 
   /**
@@ -203,6 +221,9 @@ export class SimDisk {
     );
     const start = starts[random.uint32() % starts.length];
     if (start === undefined) return null;
+    const { payloadPrefix, keys } = this.#image;
+    const hasPayloads = keys.some((key) => key.startsWith(payloadPrefix));
+    if (start === 's' && hasPayloads && fraction(random) < 0.7) return this.flipBit(payloadPrefix);
     return fraction(random) < 0.6 || start === 's' ? this.flipBit(start) : this.lose(start);
   }
 
@@ -267,12 +288,21 @@ class Image {
   full = false;
   failNext = false;
   dieInSlot = false;
+  /** The starts since the last complete check. */
+  unverifiedStarts = 0;
   #keys: string[] = [];
   /** A read view shares #keys and the records, so the next change must copy both first. */
   #shared = false;
 
   get keys(): readonly string[] {
     return this.#keys;
+  }
+
+  /** The beginning of the keys of live payloads. A damaged head counts as the first generation. */
+  get payloadPrefix(): string {
+    const head = this.records.get('h');
+    const isReadable = head !== undefined && isRecordIntact(Buffer.from('h'), head);
+    return getName(stateKey(isReadable ? decodeHead(head).generation : 1, PAYLOAD_RANGE.gte));
   }
 
   share(): { readonly keys: readonly string[]; readonly records: ReadonlyMap<string, Uint8Array> } {
@@ -376,7 +406,31 @@ interface InFlight {
   fails: boolean;
 }
 
+/** Counts the starts like storage/deferred-tables.ts. The simulated disk has no files to verify. */
+function createDeferral(image: Image, deferrable: KeyRange | undefined): Deferral {
+  const { payloadPrefix } = image;
+  const defers =
+    deferrable !== undefined &&
+    image.unverifiedStarts < MAX_UNVERIFIED_STARTS &&
+    image.keys.some((key) => key.startsWith(payloadPrefix));
+  if (defers) image.unverifiedStarts += 1;
+
+  let isSuspect = false;
+  return {
+    range: defers ? deferrable : null,
+    verifyFiles: () => toAsync([]),
+    markVerified() {
+      if (!isSuspect) image.unverifiedStarts = 0;
+    },
+    markSuspect() {
+      isSuspect = true;
+      image.unverifiedStarts = MAX_UNVERIFIED_STARTS;
+    },
+  };
+}
+
 class SimDevice implements Device {
+  readonly deferral: Deferral;
   readonly #image: Image;
   readonly #clock: Clock;
   readonly #random: Random;
@@ -397,7 +451,13 @@ class SimDevice implements Device {
   #volatile: Operation[][] = [];
   #freeAtMs = 0;
 
-  constructor(image: Image, options: SimDiskOptions, synced: () => void) {
+  constructor(
+    image: Image,
+    options: SimDiskOptions,
+    deferrable: KeyRange | undefined,
+    synced: () => void,
+  ) {
+    this.deferral = createDeferral(image, deferrable);
     this.#image = image;
     this.#clock = options.clock;
     this.#random = options.random;

@@ -378,7 +378,9 @@ export class Nemesis {
   /** Damages at most a minority of the disks, so that peers can still restore the lost entries. */
   #damage(box: SimManager): void {
     const { managers } = this.#world;
-    const bad = managers.filter((one) => one !== box && one.record.lost.length > 0).length;
+    const isDamaged = ({ record, disk }: SimManager) =>
+      record.lost.length > 0 || disk.hasRottenPayload;
+    const bad = managers.filter((one) => one !== box && isDamaged(one)).length;
     if (
       box.process === null ||
       box.record.durable === null ||

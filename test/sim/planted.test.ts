@@ -72,6 +72,8 @@ function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
     scanState: (range) => inner.scanState(range),
     openSnapshot: (options) => inner.openSnapshot(options),
     stageSnapshot: (meta) => inner.stageSnapshot(meta),
+    verifyDeferred: () => inner.verifyDeferred(),
+    markSuspect: () => inner.markSuspect(),
     close: () => inner.close(),
   };
 }
@@ -86,6 +88,8 @@ function altered(inner: Storage, changes: Partial<Storage>): Storage {
     scanState: (range) => inner.scanState(range),
     openSnapshot: (options) => inner.openSnapshot(options),
     stageSnapshot: (meta) => inner.stageSnapshot(meta),
+    verifyDeferred: () => inner.verifyDeferred(),
+    markSuspect: () => inner.markSuspect(),
     close: () => inner.close(),
   };
 }

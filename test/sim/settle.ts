@@ -209,6 +209,7 @@ function lingeringFaults({
     else if (bootstrap === null) what.push(`${endpoint} has not joined the cluster yet`);
     else if (stopping) what.push(`${endpoint} is about to stop`);
     else if (disk.healing) what.push(`${endpoint} is waiting for its disk`);
+    else if (disk.hasRottenPayload) what.push(`${endpoint} has not noticed a damaged payload`);
   }
   for (const { nodeId, stopping } of workers) if (stopping) what.push(`${nodeId} is about to stop`);
   if (network.lateUntilMs > scheduler.nowMs) what.push('messages are late');

@@ -240,6 +240,8 @@ function withStage(inner: Storage, change: (stage: SnapshotStage) => SnapshotSta
     scanState: (range) => inner.scanState(range),
     openSnapshot: (options) => inner.openSnapshot(options),
     stageSnapshot: async (meta) => change(await inner.stageSnapshot(meta)),
+    verifyDeferred: () => inner.verifyDeferred(),
+    markSuspect: () => inner.markSuspect(),
     close: () => inner.close(),
   };
 }

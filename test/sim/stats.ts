@@ -7,6 +7,8 @@ export interface WorldStats {
   cleanStops: number;
   pauses: number;
   fatals: number;
+  /** Damaged payloads that a manager found while it served. */
+  lateDamages: number;
   /** Damaged disks, and those that peers had to repair. */
   damages: number;
   repairs: number;
@@ -48,6 +50,7 @@ export const newStats = (): WorldStats => ({
   pauses: 0,
   fatals: 0,
   damages: 0,
+  lateDamages: 0,
   repairs: 0,
   newDisks: 0,
   oldCopies: 0,

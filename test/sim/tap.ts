@@ -328,6 +328,14 @@ export class TappedStorage implements Storage {
     return this.#inner.stageSnapshot(meta);
   }
 
+  verifyDeferred(): AsyncIterable<void> | null {
+    return this.#inner.verifyDeferred();
+  }
+
+  markSuspect(): void {
+    this.#inner.markSuspect();
+  }
+
   close(): Promise<void> {
     return this.#inner.close();
   }

@@ -2,6 +2,7 @@ import type { Configuration } from '../../raft/entry.js';
 import { plus, type ServerId } from '../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { QuorateClient } from '../../src/client/index.js';
+import { PAYLOAD_RANGE } from '../../src/cluster/codec/records.js';
 import { closePack } from '../../src/cluster/state/finished.js';
 import { checkWorkerCluster } from '../../src/manager/api/handlers/check-cluster.js';
 import { createHandlers } from '../../src/manager/api/handlers/handlers.js';
@@ -585,7 +586,7 @@ export class World {
       disk: () => box.room,
       onFatal: (error) => this.#fatal(box, process, error),
     });
-    if (!isStale) await checkDisk(this, box, storage);
+    if (!isStale && !box.disk.hasRottenPayload) await checkDisk(this, box, storage);
     await replica.start();
     box.replica = replica;
 
@@ -641,11 +642,14 @@ export class World {
     bootstrap: Configuration,
   ): Promise<Storage> {
     const { clusterId, serverId: id } = box.config;
+    // An earlier start may have served without noticing the damage, and has acknowledged more since.
+    if (box.disk.hasRottenPayload) box.record.damage();
     const opened = await box.disk.open({
       clusterId,
       serverId: id,
       bootstrap,
       maxTailBytes: this.plan.tailBytes,
+      deferrable: PAYLOAD_RANGE,
       randomIncarnation: () => incarnation,
     });
     const inner = this.planted.storage?.(opened, box, this) ?? opened;
@@ -719,8 +723,8 @@ export class World {
   }
 
   /**
-   * Handles a manager that stopped itself. This is correct after a failed write, and a failure
-   * otherwise.
+   * Handles a manager that stopped itself. This is correct after a failed write or with a damaged
+   * payload, and a failure otherwise.
    */
   #fatal(box: SimManager, process: Process, error: Error): void {
     if (!process.alive) return;
@@ -735,7 +739,10 @@ export class World {
       this.scheduler.breakWith(error);
       return;
     }
-    if (!(cause instanceof StorageError && cause.code === 'storageWriteFailed')) {
+    const code = cause instanceof StorageError ? cause.code : null;
+    const hasFoundRot = code === 'storageDamaged' && box.disk.hasRottenPayload;
+    if (hasFoundRot) this.stats.lateDamages++;
+    else if (code !== 'storageWriteFailed') {
       this.scheduler.breakWith(
         new SimFailure('fatal', `${box.endpoint} stopped itself: ${error.stack}`, { cause: error }),
       );

@@ -40,7 +40,7 @@ import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
-import type { Storage } from '../../../storage/storage.js';
+import { type Storage, StorageError } from '../../../storage/storage.js';
 import { readPayload } from '../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import { hasTexts, readTexts, type TextReader } from '../../cluster/state/texts.js';
@@ -56,6 +56,7 @@ import type { Members } from '../members/members.js';
 import { SLICE_MS, type WorkClass } from '../overload/work-queue.js';
 import type { ManagerConfig } from '../shared/config.js';
 import type { QueueRecorder } from '../shared/queue-recorder.js';
+import { runDeferredCheck } from './deferred-check.js';
 import {
   bootstrappingError,
   divergedError,
@@ -118,6 +119,8 @@ export class Replica {
   /** The situation when the listeners of `onLeaderChange` were last called. */
   #announced = { term: 0, leaderId: NO_SERVER, isReady: false };
   readonly #leaderListeners: (() => void)[] = [];
+  /** Ends the check of the payloads that the start has skipped. */
+  readonly #checkAbort = new AbortController();
 
   constructor(options: ReplicaOptions) {
     this.#options = options;
@@ -176,6 +179,12 @@ export class Replica {
     await this.#options.transport.start(this.#parts.transportEvents);
     this.#parts.ticker.start();
 
+    const check = this.storagePort.verifyDeferred();
+    if (check !== null)
+      runDeferredCheck(check, this.#clock, this.#checkAbort.signal).catch((error) =>
+        this.#fail(error),
+      );
+
     const { voters } = recovered.base.configuration;
     // If this manager is the only voter, it does not need to wait for an election timeout.
     if (voters.length === 1 && voters[0] === this.config.serverId) this.#step({ type: 'campaign' });
@@ -186,10 +195,19 @@ export class Replica {
     return this.#machine.state;
   }
 
-  /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
-  get finished(): RecordLookup {
-    return this.#machine.finished;
-  }
+  /**
+   * Looks up persisted finished tasks and histories. `findTask` also finds the tasks that are not
+   * written yet. A damaged record is a fatal error, and the caller is told to ask another manager.
+   */
+  readonly finished: RecordLookup = (key) => {
+    try {
+      return this.#machine.finished(key);
+    } catch (error) {
+      if (!(error instanceof StorageError && error.code === 'storageDamaged')) throw error;
+      this.#fail(error);
+      throw stoppingError();
+    }
+  };
 
   get recorder(): QueueRecorder {
     return this.#machine.recorder;
@@ -422,6 +440,7 @@ export class Replica {
   }
 
   async #shutDown(): Promise<void> {
+    this.#checkAbort.abort();
     await this.handOver();
     if (this.#phase === 'running') {
       // Commands that are already in the log may still commit.
@@ -686,6 +705,7 @@ export class Replica {
   }
 
   #stopWork(reason: 'diverged' | 'fatalError'): void {
+    this.#checkAbort.abort();
     if (this.#raft !== null) this.#parts.leaderChanges.leave(this.#raft, reason);
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.role.leadership = null;
@@ -715,6 +735,8 @@ export class Replica {
     const error = cause instanceof Error ? cause : new Error(String(cause));
     this.#phase = 'failed';
     this.#parts.ticker.stop();
+    // A damaged disk can be behind any fatal error, such as a record that is missing.
+    this.storagePort.markSuspect();
     this.#options.logger.log('error', 'this manager stops because of a fatal error', {
       error: error.stack ?? error.message,
     });

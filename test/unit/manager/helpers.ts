@@ -7,6 +7,7 @@ import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { RaftOptions } from '../../../raft/raft-types.js';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import type { HandlersOptions } from '../../../src/manager/api/handlers/options.js';
@@ -196,6 +197,7 @@ export class VirtualCluster {
       serverId: serverId(manager.id),
       bootstrap: this.#founded.bootstrap,
       maxTailBytes: 1 << 20,
+      deferrable: PAYLOAD_RANGE,
       randomIncarnation: () => `m${manager.id}`,
     });
 

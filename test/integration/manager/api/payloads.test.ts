@@ -52,6 +52,14 @@ async function readRuns(sim: VirtualCluster, manager: VirtualManager): Promise<u
   return decoded(runs);
 }
 
+/** Waits until the manager has found its damage, and then restarts it as a supervisor would. */
+async function restartAfterDamage(sim: VirtualCluster, manager: VirtualManager): Promise<void> {
+  await sim.until(() => /does not match its checksum/.test(`${manager.fatal}`), 'it has stopped');
+  sim.crash(manager);
+  await sim.wait(sim.boot(manager));
+  await sim.until(() => manager.replica.repair === null, 'it is repaired');
+}
+
 t.test('a manager that lost a bit of a payload gets all inputs back, and sends them', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3, limits: { logRetentionBytes: 1 } });
   await sim.wait(sim.call(sim.leader, 'submitTasks', { body: TASKS }));
@@ -61,7 +69,7 @@ t.test('a manager that lost a bit of a payload gets all inputs back, and sends t
   sim.crash(follower);
   follower.disk.flipBit(PAYLOAD_KEYS);
   await sim.wait(sim.boot(follower));
-  await sim.until(() => follower.replica.repair === null, 'it is repaired');
+  await restartAfterDamage(sim, follower);
 
   t.equal(follower.replica.stats.snapshots.installed, 1);
   const runs = TASKS.map(({ run }) => run);
@@ -99,7 +107,7 @@ t.test('the record of a result survives a crash, and is repaired after bit rot',
     sim.crash(follower);
     if (hasRot) follower.disk.flipBit(PAYLOAD_KEYS);
     await sim.wait(sim.boot(follower));
-    await sim.until(() => follower.replica.repair === null, 'it is repaired');
+    if (hasRot) await restartAfterDamage(sim, follower);
     await sim.elapse(3000);
 
     for (const [n, payload] of payloads.entries()) {
@@ -108,6 +116,36 @@ t.test('the record of a result survives a crash, and is repaired after bit rot',
     }
   }
   t.equal(follower.replica.stats.snapshots.installed, 1);
+});
+
+t.test('a manager that reads a damaged step before its check does stops at once', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  await sim.wait(sim.call(sim.leader, 'submitTasks', { body: [TASKS[4]] }));
+  await sim.elapse(3000);
+
+  const follower = sim.followers[0] as VirtualManager;
+  sim.crash(follower);
+  follower.disk.flipBit(PAYLOAD_KEYS);
+  await sim.wait(sim.boot(follower));
+  t.equal(follower.fatal, null);
+
+  // The handlers of the API read steps through this function.
+  t.throws(() => follower.replica.finished(payloadKey(1)), { code: 'shuttingDown' });
+  t.match(follower.fatal, { code: 'storageDamaged' });
+});
+
+t.test('a stop ends the check of the payloads, and does not wait for it', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  await sim.wait(sim.call(leader, 'submitTasks', { body: TASKS }));
+  await sim.elapse(3000);
+  sim.crash(leader);
+  leader.disk.flipBit(PAYLOAD_KEYS);
+
+  await sim.wait(sim.boot(leader));
+  await sim.wait(leader.replica.stop(), 500);
+  await sim.elapse(3000);
+  t.equal(leader.fatal, null);
 });
 
 t.test('a manager that cannot read a payload stops, and another one serves it', async (t) => {

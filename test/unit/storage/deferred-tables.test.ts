@@ -1,0 +1,322 @@
+/**
+ * Starts that leave the check of the payloads for later, on a real LevelDB.
+ *
+ * The *specimen* is a closed directory whose payloads (the keys `i/...`) fill several tables. Its
+ * newest table has only one record, which replaces an older value of the same key. Set `SEED` and
+ * `FLIPS` to flip other bits, or more.
+ */
+
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { serverId } from '../../../raft/ids.js';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
+import { MAX_UNVERIFIED_STARTS, UNVERIFIED } from '../../../storage/deferred-tables.js';
+import { logKey, stateKey } from '../../../storage/keys.js';
+import { openLevelStorage } from '../../../storage/level-storage.js';
+import { finish } from '../../../storage/read.js';
+import { encodeRecord } from '../../../storage/record.js';
+import { type Storage, StorageError } from '../../../storage/storage.js';
+import t, { type Test } from '../../exact-tap.js';
+import { batch, bytes, chunksOf, hard, meta, OPTIONS, put, run, seeded, text } from './helpers.js';
+import { compact, listPayloadTables, withLevel } from './payload-tables.js';
+import { FOOTER_BYTES, flip } from './rot.js';
+
+const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
+const flips = Number(process.env['FLIPS'] ?? 15);
+t.setTimeout(120_000 + flips * 1000);
+
+const DAMAGED = { code: 'storageDamaged' };
+const REPLACED_KEY = 'i/0500';
+const REPAIRING = { lastIndex: 0, hardState: { term: 1, repair: { index: 5 } } };
+
+const root = mkdtempSync(join(tmpdir(), 'quorate-deferred-'));
+t.teardown(() => rmSync(root, { recursive: true, force: true }));
+
+const open = (directory: string, more = {}) =>
+  openLevelStorage({ ...OPTIONS, directory, deferrable: PAYLOAD_RANGE, ...more });
+
+const runCheck = (storage: Storage) => finish(storage.verifyDeferred() as AsyncIterable<void>);
+
+async function createSpecimen(directory: string): Promise<Map<string, string>> {
+  // The values are random, so that they are stored as they are, and a test can find them in a file.
+  const random = seeded(1);
+  const randomText = () => Array.from({ length: 600 }, () => random.uint32().toString(36)).join('');
+  const content = new Map([
+    ['f/1', 'a finished task'],
+    ['t/1', 'an unfinished task'],
+  ]);
+  for (let n = 0; n < 1200; n++) content.set(`i/${String(n).padStart(4, '0')}`, randomText());
+
+  const storage = await open(directory);
+  const state = Array.from(content, ([key, value]) => put(key, value));
+  await storage.write(
+    batch({ hardState: hard(1, 0, 5), entries: run(1, 5, 1), state, applied: meta(5, 1) }),
+  );
+  await storage.close();
+  // Opening the database turns its write-ahead file into a table.
+  await compact(directory);
+
+  const key = stateKey(1, REPLACED_KEY);
+  content.set(REPLACED_KEY, 'the newer value');
+  await withLevel(directory, (database) =>
+    database.put(key, encodeRecord(key, bytes('the newer value'))),
+  );
+  await withLevel(directory, async () => {});
+  return content;
+}
+
+const specimen = join(root, 'specimen');
+const content = await createSpecimen(specimen);
+
+function copySpecimen(): string {
+  const directory = join(root, 'copy');
+  rmSync(directory, { recursive: true, force: true });
+  cpSync(specimen, directory, { recursive: true });
+  return directory;
+}
+
+/** Flips a bit in the value of a payload that is in the middle of the range. */
+function damageValue(directory: string): void {
+  const value = (content.get('i/0700') as string).slice(1000, 1020);
+  const file = listPayloadTables(directory).find((one) => readFileSync(one).includes(value));
+  flip(file as string, readFileSync(file as string).indexOf(value), 0);
+}
+
+/** Flips a bit in the key of the newest record, so that LevelDB shows the older value instead. */
+function hideNewestRecord(directory: string): void {
+  const file = listPayloadTables(directory).at(-1) as string;
+  flip(file, readFileSync(file).indexOf(REPLACED_KEY) + REPLACED_KEY.length - 1, 6);
+}
+
+/** Opens and closes the directory, and returns whether the start has deferred anything. */
+async function startBriefly(directory: string): Promise<boolean> {
+  const storage = await open(directory);
+  await storage.close();
+  return storage.verifyDeferred() !== null;
+}
+
+async function expectRepair(t: Test, directory: string, damage: RegExp): Promise<void> {
+  const storage = await open(directory);
+  t.match(storage.recovered, { ...REPAIRING, damage }, 'the next start begins the repair');
+  await storage.close();
+}
+
+t.test('a start verifies what it loads, and the check reads the payloads later', async (t) => {
+  const directory = copySpecimen();
+  const visited: string[] = [];
+  const storage = await open(directory, { visitState: () => (key: string) => visited.push(key) });
+  t.same(visited, ['f/1', 't/1']);
+  t.ok(existsSync(join(directory, 'db', UNVERIFIED)));
+  t.equal(text(storage.getState(REPLACED_KEY)), 'the newer value');
+
+  await runCheck(storage);
+  t.notOk(existsSync(join(directory, 'db', UNVERIFIED)));
+  await storage.close();
+});
+
+t.test('payloads that fill no table are verified at the start', async (t) => {
+  const directory = join(root, 'small');
+  const storage = await open(directory);
+  await storage.write(
+    batch({
+      hardState: hard(1, 0, 1),
+      entries: run(1, 1, 1),
+      state: [put('i/1', 'v')],
+      applied: meta(1, 1),
+    }),
+  );
+  await storage.close();
+  t.same([await startBriefly(directory), await startBriefly(directory)], [false, false]);
+});
+
+t.test('damage in a payload that nobody reads is found, and then repaired', async (t) => {
+  const directory = copySpecimen();
+  damageValue(directory);
+
+  const storage = await open(directory);
+  t.equal(storage.recovered.damage, null, 'the start has not read the table');
+  await t.rejects(runCheck(storage), { ...DAMAGED, message: /table file .* its checksum/ });
+  await storage.close();
+
+  await expectRepair(t, directory, /table file/);
+  t.ok(existsSync(join(directory, 'db.damaged')));
+});
+
+t.test('a manager without peers refuses the next start, and keeps its data', async (t) => {
+  const directory = copySpecimen();
+  const alone = { bootstrap: { ...OPTIONS.bootstrap, voters: [serverId(1)] } };
+  damageValue(directory);
+  const storage = await open(directory, alone);
+  await t.rejects(runCheck(storage), DAMAGED);
+  await storage.close();
+
+  for (const _ of ['once', 'again'])
+    await t.rejects(open(directory, alone), { ...DAMAGED, message: /alone.*--salvage-to/ });
+  t.notOk(existsSync(join(directory, 'db.damaged')));
+});
+
+t.test('a record that damage has hidden is neither missing nor older to a reader', async (t) => {
+  const directory = copySpecimen();
+  hideNewestRecord(directory);
+  await withLevel(directory, async (database) =>
+    t.notMatch(text(await database.get(stateKey(1, REPLACED_KEY))), /newer/, 'LevelDB is misled'),
+  );
+
+  const storage = await open(directory);
+  t.equal(text(storage.getState('i/0900')), content.get('i/0900'), 'other tables can be read');
+  for (const _ of ['once', 'again'])
+    t.throws(() => storage.getState(REPLACED_KEY), { ...DAMAGED, message: /^The database in/ });
+  await storage.close();
+  await expectRepair(t, directory, /table file/);
+});
+
+t.test('a snapshot that would lack a record never reaches its end', async (t) => {
+  const directory = copySpecimen();
+  const intact = await open(directory);
+  const chunkCount = (await chunksOf(await intact.openSnapshot())).length;
+  await intact.close();
+
+  // The flipped bit turns the newest record into a deletion, so all records that remain are intact.
+  const file = listPayloadTables(directory).at(-1) as string;
+  const table = readFileSync(file);
+  const typeOffset = table.indexOf(REPLACED_KEY) + REPLACED_KEY.length;
+  flip(file, typeOffset, 0);
+
+  const storage = await open(directory);
+  const snapshot = await storage.openSnapshot();
+  const drain = async (items: AsyncIterable<unknown>) => {
+    for await (const _ of items);
+  };
+  await t.rejects(drain(snapshot.chunks()), DAMAGED, 'for a peer or a backup');
+  await t.rejects(drain(snapshot.chunks(chunkCount - 2)), DAMAGED, 'for a stream that continues');
+  await t.rejects(drain(snapshot.scan({ gte: 'a', lt: 'z' })), DAMAGED, 'for a digest');
+  await t.resolves(drain(snapshot.scan({ gte: 't/', lt: 't0' })), 'other records need no wait');
+  await snapshot.close();
+  await storage.close();
+});
+
+t.test('damage that a compaction has copied into an intact table is found', async (t) => {
+  const directory = copySpecimen();
+  damageValue(directory);
+  const before = listPayloadTables(directory);
+
+  // The compaction runs after the start, so the check also meets tables that are gone.
+  const storage = await open(directory);
+  await storage.write(
+    batch({
+      entries: run(6, 6, 1),
+      state: ['i/0000', 'i/1199'].map((key) => ({ key, value: null })),
+      applied: meta(6, 1),
+    }),
+  );
+  await storage.compactor.run();
+  t.same(before.filter(existsSync), []);
+
+  await t.rejects(runCheck(storage), { ...DAMAGED, message: /state record "i\/0700"/ });
+  await storage.close();
+});
+
+t.test('a few brief starts in a row are quick, and the next one verifies everything', async (t) => {
+  const directory = copySpecimen();
+  const quickStarts = Array.from({ length: MAX_UNVERIFIED_STARTS }, () => true);
+  const deferred: boolean[] = [];
+  for (let start = 0; start < MAX_UNVERIFIED_STARTS + 2; start++)
+    deferred.push(await startBriefly(directory));
+  t.same(deferred, [...quickStarts, false, true]);
+});
+
+t.test('damage is found even if no process lives long enough for the check', async (t) => {
+  const directory = copySpecimen();
+  damageValue(directory);
+  for (let start = 0; start < MAX_UNVERIFIED_STARTS; start++) await startBriefly(directory);
+  await expectRepair(t, directory, /table file/);
+});
+
+t.test('a suspicion outlasts a check that ends later', async (t) => {
+  const directory = copySpecimen();
+  const storage = await open(directory);
+  storage.markSuspect();
+  await runCheck(storage);
+  await storage.close();
+  t.same([await startBriefly(directory), await startBriefly(directory)], [false, true]);
+});
+
+t.test('a count that was torn defers nothing', async (t) => {
+  const directory = copySpecimen();
+  writeFileSync(join(directory, 'db', UNVERIFIED), '');
+  t.same([await startBriefly(directory), await startBriefly(directory)], [false, true]);
+});
+
+t.test('a start that cannot be counted verifies everything', async (t) => {
+  const directory = copySpecimen();
+  damageValue(directory);
+  // Nothing can be written through a link into a folder that does not exist.
+  symlinkSync(join(root, 'missing', 'file'), join(directory, 'db', UNVERIFIED));
+  await expectRepair(t, directory, /table file/);
+});
+
+t.test('closing does not wait for the check, and does not count as its end', async (t) => {
+  const directory = copySpecimen();
+  const storage = await open(directory);
+  const slices = (storage.verifyDeferred() as AsyncIterable<void>)[Symbol.asyncIterator]();
+  for (let slice = 0; slice < 8; slice++) await slices.next();
+  await storage.close();
+
+  await t.rejects(finish({ [Symbol.asyncIterator]: () => slices }), { name: 'StorageError' });
+  t.equal(readFileSync(join(directory, 'db', UNVERIFIED), 'utf8'), '1\n');
+});
+
+t.test('the log is not repaired inside a database that has a damaged table', async (t) => {
+  const directory = copySpecimen();
+  await withLevel(directory, (database) => database.del(logKey(3)));
+  damageValue(directory);
+
+  await t.rejects(open(directory), { ...DAMAGED, message: /table file.*Start the manager again/ });
+  await expectRepair(t, directory, /table file/);
+});
+
+t.test('one flipped bit in a table of payloads never gives a wrong answer', async (t) => {
+  t.comment(`SEED=${seed} FLIPS=${flips}`);
+  const random = seeded(seed);
+  const isDamage = (error: unknown) =>
+    error instanceof StorageError && error.code === 'storageDamaged';
+
+  for (let round = 0; round < flips; round++) {
+    const directory = copySpecimen();
+    const tables = listPayloadTables(directory);
+    const file = tables[random.uint32() % tables.length] as string;
+    // Half of the bits are near the end, where the filter and the index are.
+    const end = statSync(file).size - FOOTER_BYTES;
+    const offset = end - 1 - (random.uint32() % (round % 2 === 0 ? end : Math.min(end, 8000)));
+    flip(file, offset, random.uint32() % 8);
+    const what = `flip ${round} of SEED=${seed}: byte ${offset} of ${file}`;
+
+    // A start may touch the first block of a table, when it looks for the end of another range.
+    const storage = await open(directory).catch((error: unknown) => {
+      if (!isDamage(error)) throw error;
+    });
+    if (storage !== undefined) {
+      // A read of an undamaged table is cheap, but each read of the damaged table verifies it anew.
+      for (const key of [REPLACED_KEY, ...[...content.keys()].filter((_, n) => n % 40 === 0)]) {
+        try {
+          if (text(storage.getState(key)) !== content.get(key)) t.fail(`${what}: ${key} is wrong`);
+        } catch (error) {
+          if (!isDamage(error)) throw error;
+        }
+      }
+      await t.rejects(runCheck(storage), DAMAGED, what);
+      await storage.close();
+    }
+    await expectRepair(t, directory, /table file/);
+  }
+});

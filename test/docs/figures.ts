@@ -125,6 +125,8 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
   week: ({ rows }) => [['', 'this build'], ...rows.map(({ figure, ours }) => row(figure, ours))],
   chats: (result) => TABLES.aged(result),
   lists: (result) => TABLES.aged(result),
+  'restart-steps': (result) => TABLES.aged(result),
+  'restart-plain': (result) => TABLES.aged(result),
   streams: ({ rows }) => [
     ['', 'streams', 'polling on `baseline`', 'ratio'],
     ...rows.map(({ figure, ours, base, ratio }) =>
@@ -159,6 +161,10 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map((measured) =>
       row(`managers: ${measured.managers}`, measured.quorate, measured.dbos, measured.ratio),
     ),
+  ],
+  restate: ({ version, rows }) => [
+    ['milliseconds', 'Quorate', `Restate ${version}`, 'ratio'],
+    ...rows.map(({ name, quorate, restate, ratio }) => row(name, quorate, restate, ratio)),
   ],
   nomad: ({ rows }) => [
     ['programs a second', 'Quorate', 'Nomad', 'ratio'],

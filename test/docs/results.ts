@@ -51,6 +51,8 @@ interface Results {
   week: { rows: { figure: string; ours: Series }[] };
   chats: Results['aged'];
   lists: Results['aged'];
+  'restart-steps': Results['aged'];
+  'restart-plain': Results['aged'];
   'steady-node24': Results['aged'];
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };
@@ -58,6 +60,7 @@ interface Results {
     rows: ({ name: Load } & Record<'quorate' | 'base', { disk: number; calls: number }>)[];
   };
   steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };
+  restate: { version: string; rows: ({ name: string } & Beside<'restate'>)[] };
   nomad: { rows: ({ shape: string } & Beside<'nomad'>)[] };
   python: { version: string; rows: Beside<'celery'>[] };
   'python-batches': {

@@ -12,7 +12,8 @@ import {
   overview,
   VERSION_HELP,
 } from './commands.js';
-import { passFlagsDown } from './lib/flag-use.js';
+import { removeEmptyVariables } from './lib/empty-variables.js';
+import { passFlagsDown, refuseFlagsAsValues, refuseSwitchValues } from './lib/flag-use.js';
 import { shortenHelp } from './short-help.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
@@ -46,16 +47,17 @@ export async function program(argv: readonly string[]): Promise<Command> {
   }
 
   top.commandsGroup(HELP_GROUP).helpCommand(true);
-  configure(top);
+  top.hook('preAction', (_, acting) => refuseSwitchValues(acting, argv));
+  configure(top, argv);
   return top;
 }
 
 /**
  * Configures a command and its subcommands: commander throws instead of ending the process, errors
- * have our format, a long help is shortened, `remove` gets the alias `rm`, and no parent keeps a
- * flag from its subcommand.
+ * have our format, a long help is shortened, `remove` gets the alias `rm`, no parent keeps a
+ * flag from its subcommand, and no flag becomes the value of another flag.
  */
-function configure(command: Command): void {
+function configure(command: Command, argv: readonly string[]): void {
   if (command.name() === 'remove') command.alias('rm');
   shortenHelp(command);
   command.exitOverride();
@@ -64,8 +66,9 @@ function configure(command: Command): void {
       write(text.replace(/^error: /, 'error [usage]: ').replace(/\n+(?=\(Did you mean)/, ' ')),
   });
   command.hook('preSubcommand', passFlagsDown);
+  refuseFlagsAsValues(command, argv);
   if (command.commands.length > 0) suggestSubcommand(command);
-  for (const child of command.commands) configure(child);
+  for (const child of command.commands) configure(child, argv);
 }
 
 /** Words that other tools use for the same thing. */
@@ -157,10 +160,7 @@ async function main(argv: readonly string[]): Promise<number> {
 
 /** Runs a command line, and sets the exit code of the process. */
 export async function run(argv: readonly string[]): Promise<void> {
-  // An empty variable counts as not set.
-  for (const [name, value] of Object.entries(process.env)) {
-    if (name.startsWith('QUORATE_') && value === '') delete process.env[name];
-  }
+  removeEmptyVariables();
   guardOutput();
   process.exitCode = await main(argv);
 }

@@ -18,8 +18,15 @@ import { encodeValue } from '../shared/payload.js';
 import { randomString } from '../shared/random.js';
 import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
 import { Caller, type ClientOptions, checkFinite, isRejectedRepeat } from './caller.js';
+import { limitArguments } from './check-arguments.js';
 import { checkJsonInput } from './check-input.js';
-import { checkOptions, describeType, requireValues } from './check-options.js';
+import {
+  checkOptions,
+  describeType,
+  requireFields,
+  requireFilter,
+  requireValues,
+} from './check-options.js';
 import { TasksRejectedError, toErrorCode, toRefusedResult, withTaskId } from './errors.js';
 import { type EventOptions, follow } from './events.js';
 import { Followers } from './followers.js';
@@ -42,7 +49,7 @@ import { ServicesApi } from './resources/services.js';
 import { TokensApi } from './resources/tokens.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
-import { expandDefinition, expandTask, isFields } from './short-forms.js';
+import { expandDefinition, expandTask, type Fields, isFields } from './short-forms.js';
 import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js';
 import { SubmitBatcher } from './submit-batcher.js';
 import { estimateBytes, withPayload } from './task-payloads.js';
@@ -233,7 +240,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    * task's queue is named after its handler by default.
    */
   async getTaskByKey(queue: string, key: string): Promise<TaskView | null> {
-    const filter = requireValues('getTaskByKey', { queue, key });
+    const filter = requireFilter('getTaskByKey', { queue, key });
     const tasks = await this.listTasks({ ...filter, kind: 'all', order: 'newest', limit: 1 });
     return tasks[0] ?? null;
   }
@@ -375,7 +382,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       readonly unlessJoined?: boolean;
     } = {},
   ): Promise<TaskView> {
-    checkOptions('cancel', options, { reason: true, force: true, unlessJoined: true });
+    checkOptions('cancel', options, { reason: true, force: 'boolean', unlessJoined: 'boolean' });
     const input = { params: { id }, body: options };
     const result = await this.caller.execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
@@ -404,9 +411,9 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       readonly onProgress?: (progress: BulkResult) => void;
     } = {},
   ): Promise<BulkResult> {
-    checkOptions('cancelTasks', options, { reason: true, force: true, onProgress: true });
+    checkOptions('cancelTasks', options, { reason: true, force: 'boolean', onProgress: true });
     const { onProgress, ...rest } = options;
-    const request = { ...rest, filter: toQuery(requireValues('cancelTasks', filter)) };
+    const request = { ...rest, filter: toQuery(requireFilter('cancelTasks', filter)) };
     return changeAll(this.caller, 'cancelTasks', request, onProgress);
   }
 
@@ -436,7 +443,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       readonly abortedSteps?: 'repeat' | 'keep' | undefined;
     } = {},
   ): Promise<RetriedTask> {
-    checkOptions('retry', options, { dependents: true, fresh: true, abortedSteps: true });
+    checkOptions('retry', options, { dependents: 'boolean', fresh: 'boolean', abortedSteps: true });
     const query: QueryOf<'retryTask'> = {
       ...(options.dependents === true && { dependents: 'retry' }),
       ...(options.fresh === true && { checkpoints: 'drop' }),
@@ -548,10 +555,10 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
     } = {},
   ): Promise<BulkResult> {
     checkOptions('retryTasks', options, {
-      dependents: true,
-      fresh: true,
+      dependents: 'boolean',
+      fresh: 'boolean',
       abortedSteps: true,
-      dryRun: true,
+      dryRun: 'boolean',
       onProgress: true,
     });
 
@@ -559,7 +566,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
     const request = {
       ...rest,
       ...(abortedSteps !== undefined && { abortedSteps }),
-      filter: toQuery(requireValues('retryTasks', filter)),
+      filter: toQuery(requireFilter('retryTasks', filter)),
     };
     return changeAll(this.caller, 'retryTasks', request, onProgress);
   }
@@ -598,11 +605,16 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    * Deletes the tasks that finished more than `olderThan` ago (such as `'7d'`, or a number of
    * milliseconds), together with their results. The response has the number of deleted tasks in
    * `purged`. Repeat the call for as long as `more` is true. The token needs the role `operate`.
+   * @throws QuorateError invalidRequest if the filter has an undefined field, or if `olderThan` is
+   * less than a second but not 0.
    */
-  purgeTasks(
+  async purgeTasks(
     olderThan: number | string,
     filter: PurgeFilter = {},
   ): Promise<ResponseOf<'purgeTasks'>> {
+    requireFields('purgeTasks', 'the filter', filter);
+    checkOptions('purgeTasks', filter, { kind: true, queue: true, state: true });
+    requireValues('purgeTasks', filter);
     return this.caller.request('purgeTasks', { body: { ...filter, olderThan } });
   }
 
@@ -614,6 +626,15 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    * ownerConflict, serviceConflict, upgradeUnfinished, stateFull.
    */
   async apply(manifest: ManifestOf<Work>, options: ApplyOptions = {}): Promise<ApplyResult> {
+    checkOptions('apply', options, {
+      dryRun: 'boolean',
+      prune: 'boolean',
+      adopt: 'boolean',
+      replace: 'boolean',
+      source: true,
+    });
+    if (options.prune === true && isFields(manifest)) requirePrunedParts(manifest);
+
     const query: QueryOf<'apply'> = options.source === undefined ? {} : { source: options.source };
     for (const flag of ['dryRun', 'prune', 'adopt', 'replace'] as const) {
       if (options[flag] !== undefined) query[flag] = options[flag] ? 'true' : 'false';
@@ -690,6 +711,37 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
 
     const bytes = estimateBytes(prepared);
     this.#batcher.add({ task: prepared, bytes, awaitsResult, list, settle, fail });
+  }
+}
+
+// The calls that must refuse a surplus argument, each with its number of parameters.
+limitArguments('', Client, { cancel: 2, cancelTasks: 2, retry: 2, retryTasks: 2, apply: 2 });
+limitArguments('', Client, { signal: 4, wake: 2, updateTask: 2, deleteTask: 1, purgeTasks: 2 });
+limitArguments('queues.', QueuesApi, { upsert: 2, update: 2, reset: 1, pause: 1, resume: 2 });
+limitArguments('queues.', QueuesApi, { pauseGroup: 2, resumeGroup: 2, updateGroup: 3 });
+limitArguments('schedules.', SchedulesApi, { upsert: 2, delete: 1, pause: 1, resume: 1, run: 2 });
+limitArguments('services.', ServicesApi, { upsert: 2, scale: 2, delete: 1, exec: 3 });
+limitArguments('services.', ServicesApi, { restart: 2, rollback: 2 });
+limitArguments('applications.', ApplicationsApi, { rollback: 2, delete: 1 });
+limitArguments('volumes.', VolumesApi, { move: 3, delete: 1, deleteCopy: 2 });
+limitArguments('volumes.', VolumesApi, { planRestore: 2, restore: 2 });
+limitArguments('secrets.', SecretsApi, { set: 2, revert: 3, delete: 2 });
+limitArguments('backups.', BackupsApi, { setStore: 1, deleteStore: 0, delete: 1 });
+limitArguments('channels.', ChannelsApi, { upsert: 2, mute: 1, delete: 1 });
+limitArguments('nodes.', NodesApi, { drain: 2, undrain: 1, delete: 1 });
+limitArguments('managers.', ManagersApi, { delete: 1, promote: 1, demote: 1 });
+limitArguments('managers.', ManagersApi, { transferLeadership: 1, move: 2 });
+limitArguments('tokens.', TokensApi, { create: 1, revoke: 1 });
+limitArguments('ca.', CaApi, { rotate: 0, prune: 1, setRecoveryKey: 1 });
+limitArguments('cluster.', ClusterApi, { pause: 0, resume: 0 });
+limitArguments('cluster.', ClusterApi, { updateSettings: 1, finishUpgrade: 0 });
+
+/** An undefined service would be left out of the request, and `prune` would then remove it. */
+function requirePrunedParts(manifest: Fields): void {
+  for (const section of ['services', 'schedules', 'registries']) {
+    if (!(section in manifest)) continue;
+    requireFields('apply with prune', section, manifest[section]);
+    requireValues(`apply with prune: ${section}`, manifest[section] as Fields);
   }
 }
 

@@ -40,6 +40,8 @@ export interface Contract {
   readonly query: TSchema;
   /** null if the route has no body. */
   readonly body: TSchema | null;
+  /** A missing body does not count as `{}`, because `{}` would erase something. */
+  readonly requiresBody?: true;
   /** null if the response is a stream. */
   readonly response: TSchema | null;
 }
@@ -338,7 +340,11 @@ const ROWS = {
   },
   pauseGroup: { body: queues.GroupBodySchema, response: queues.GroupViewSchema },
   resumeGroup: { body: queues.GroupBodySchema, response: queues.GroupViewSchema },
-  upsertQueue: { body: queues.QueueOptionsSchema, response: queues.QueueViewSchema },
+  upsertQueue: {
+    body: queues.QueueOptionsSchema,
+    requiresBody: true,
+    response: queues.QueueViewSchema,
+  },
   updateQueue: { body: queues.QueueOptionsSchema, response: queues.QueueViewSchema },
   resetQueue: { response: queues.QueueViewSchema },
   listSchedules: {

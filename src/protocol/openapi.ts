@@ -191,7 +191,7 @@ const STAMP_REFERENCES = Object.keys(STAMP_PARAMETERS).map((name) => ({
 
 function toOperation(name: RouteName, components: Components) {
   const { role, summary, internal }: Route = routes[name];
-  const { params, query, body }: Contract = contracts[name];
+  const { params, query, body, requiresBody }: Contract = contracts[name];
   const failure = { $ref: '#/components/responses/Problem' };
 
   return {
@@ -207,7 +207,7 @@ function toOperation(name: RouteName, components: Components) {
     ],
     ...(body && {
       requestBody: {
-        required: isBodyRequired(body),
+        required: requiresBody ?? isBodyRequired(body),
         content: toJsonContent(name, 'body', components),
       },
     }),

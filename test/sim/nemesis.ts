@@ -487,7 +487,7 @@ export class Nemesis {
     const act = this.#random.weighted({ drain: 5, undrain: 5, remove: 1 });
     this.#world.note(`an operator will ${act} ${nodeId}`);
     const calls = {
-      drain: () => client.nodes.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 200 }),
+      drain: () => client.nodes.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 0 }),
       undrain: () => client.nodes.undrain(nodeId),
       remove: () => client.nodes.delete(nodeId),
     };

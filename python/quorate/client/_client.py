@@ -21,6 +21,7 @@ from ._options import (
     convert,
     expand_task,
     pack,
+    require_booleans,
     to_limit,
     to_query,
     to_seconds,
@@ -256,6 +257,7 @@ class QuorateClient:
         Raises the errors of `submit`, and QuorateError: taskNotFound, taskNotFinished, retryRejected.
         If the task has succeeded, the code is taskFinished.
         """
+        require_booleans(dependents=dependents, fresh=fresh)
         query = {
             "dependents": "retry" if dependents else "report",
             "checkpoints": "drop" if fresh else "keep",
@@ -273,6 +275,7 @@ class QuorateClient:
         A running task ends when its code has stopped. With `force`, the task ends at once. Raises
         QuorateError: taskNotFound, taskFinished.
         """
+        require_booleans(force=force)
         body: dict[str, Any] = {"force": force}
         if reason:
             body["reason"] = reason

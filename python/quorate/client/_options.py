@@ -259,6 +259,13 @@ def _convert_fields(value: Mapping[str, Any], fields: Mapping[str, Any], name: s
     }
 
 
+def require_booleans(**options: object) -> None:
+    """Raises TypeError for a value such as "false", which would count as true."""
+    for name, value in options.items():
+        if value not in (True, False, None):
+            raise TypeError(f"{name}: expected True or False, got {value!r}")
+
+
 def to_query(filter: TaskFilter) -> dict[str, Any]:
     fields = convert(filter, TaskFilter)
     return {name: str(value).lower() if isinstance(value, bool) else value for name, value in fields.items()}

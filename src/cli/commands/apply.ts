@@ -79,6 +79,15 @@ async function apply(path: string, flags: Flags): Promise<void> {
     printStderr(`taken from .env: ${[...file.takenFromDotEnv].join(', ')}`);
 
   const { dryRun, prune, adopt, replace } = flags;
+  const { name, services, schedules, volumes, queues } = file.content;
+  const isEmpty = [services, schedules, volumes, queues].every(
+    (section) => Object.keys(section ?? {}).length === 0,
+  );
+  if (prune && name !== undefined && isEmpty)
+    throw new UsageError(
+      `the file declares no service, schedule, volume or queue, so --prune would remove the whole application. If you mean that, run quorate applications remove ${name}`,
+    );
+
   // With the path, the cluster can notice that a service was applied from another file (--replace).
   // The path of a pipe identifies no file, so it is left out.
   const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;

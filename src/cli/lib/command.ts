@@ -54,6 +54,7 @@ import {
 } from './config/agents.js';
 import { findPeers } from './config/local-peers.js';
 import { updateClusterClock } from './date.js';
+import { refuseLoginIfEmpty } from './empty-variables.js';
 import { ListCommand } from './list-command.js';
 import { resolveId } from './names.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from './parse.js';
@@ -61,12 +62,15 @@ import { parseDurationFlag, parseId, parseManagerAddresses } from './parse.js';
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 /** Where `quorate dev` and the README put the next managers of that cluster. */
 const DEFAULT_PEERS = ['http://127.0.0.1:7102', 'http://127.0.0.1:7103'];
+const TOKEN_VARIABLES = ['QUORATE_TOKEN', 'QUORATE_TOKEN_FILE'];
 
 /** The flags of every command that talks to a cluster. */
 export interface ClusterFlags {
   managers: string;
   /** True if neither a flag, a variable nor a login has named the managers. */
   isDefaultCluster?: boolean;
+  /** True if the managers come from the current login, and not from a flag or a variable. */
+  isLoginCluster?: boolean;
   json?: boolean;
   tokenFile?: string;
   requestTimeout: string;
@@ -117,7 +121,11 @@ function preferLocalAgent(hooked: Command, acting: Command): void {
   const hasNamedManagers = [hooked, acting].some(
     (command) => command.getOptionValueSource('managers') !== 'default',
   );
-  if (hasNamedManagers || currentContext() !== null) return;
+  if (hasNamedManagers) return;
+  if (currentContext() !== null) {
+    hooked.setOptionValue('isLoginCluster', true);
+    return;
+  }
 
   hooked.setOptionValue('isDefaultCluster', true);
   const dataDir = chooseLocalAgent();
@@ -290,13 +298,16 @@ function getDirectHint(managers: readonly string[]): string {
  * uses the one that `quorate login` has stored, or that of an agent of this user, but only for the
  * managers that this token belongs to.
  */
-function resolveDirectTarget({ managers, tokenFile }: ClusterFlags): Target {
+function resolveDirectTarget({ managers, tokenFile, isLoginCluster }: ClusterFlags): Target {
   const toTarget = (credentials: Credentials) => ({
     managers: parseManagerAddresses(managers, '--managers', baseUrlFor(credentials)),
     credentials,
   });
 
   const provided = readCredentials(tokenFile);
+  if (isLoginCluster) refuseLoginIfEmpty('QUORATE_MANAGERS');
+  if (isLoginCluster && provided.token === undefined) refuseLoginIfEmpty(...TOKEN_VARIABLES);
+
   if (isDataDirectory(managers)) return resolveAgentTarget(managers, provided);
   if (provided.token !== undefined) return toTarget(provided);
 
@@ -310,7 +321,10 @@ function resolveDirectTarget({ managers, tokenFile }: ClusterFlags): Target {
   const login = currentContext();
   if (login?.token != null) {
     const target = toTarget({ token: login.token });
-    if (target.managers.every((address) => login.managers.includes(address))) return target;
+    if (target.managers.every((address) => login.managers.includes(address))) {
+      refuseLoginIfEmpty(...TOKEN_VARIABLES);
+      return target;
+    }
   }
 
   return toTarget({});

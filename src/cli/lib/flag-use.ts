@@ -74,6 +74,42 @@ export function refuseRepeats(command: Command): Command {
   return command;
 }
 
+/**
+ * In `cancel --reason $UNSET --dry-run`, commander would take `--dry-run` for the reason. So a value
+ * that begins with `--` is accepted only in the form `--reason=--text`.
+ */
+export function refuseFlagsAsValues(command: Command, argv: readonly string[]): void {
+  for (const option of command.options.filter(({ required: takesValue }) => takesValue)) {
+    command.on(`option:${option.name()}`, (value: string) => {
+      const joined = `${option.long}=${value}`;
+      if (value.startsWith('--') && !argv.includes(joined))
+        throw new UsageError(
+          `${option.long} needs a value, but is followed by ${value}. If that is the value, write ${joined}. Nothing was done`,
+        );
+    });
+  }
+}
+
+/**
+ * A switch is a flag without a value. In `retry ID --fresh false`, the switch would be on, and
+ * `false` would be a second id. Only a command that takes a list of ids or names has this problem.
+ */
+export function refuseSwitchValues(command: Command, argv: readonly string[]): void {
+  // In `quorate run --quiet false`, the list is a program with its arguments.
+  const last = command.registeredArguments.at(-1);
+  const hasList = last?.variadic === true && last.name() !== 'command' && command.args.length > 1;
+  if (!hasList) return;
+
+  for (const [index, word] of argv.entries()) {
+    const option = command.options.find(({ long, short }) => word === long || word === short);
+    const next = argv[index + 1] ?? '';
+    if (option?.required === false && /^(true|false|yes|no|on|off|0)$/i.test(next))
+      throw new UsageError(
+        `${word} takes no value: write the flag alone to turn it on, or leave it out. If ${next} is an id, put it before the flag. Nothing was done`,
+      );
+  }
+}
+
 /** The flags of a command, without those that all commands for a cluster have. */
 export const listOwnFlags = ({ options }: Command): string[] =>
   options

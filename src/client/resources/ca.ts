@@ -1,5 +1,6 @@
 import type { ResponseOf } from '../../protocol/http.js';
 import type { Caller } from '../caller.js';
+import { checkOptions } from '../check-options.js';
 
 /** `client.ca`: the cluster's certificate authority. */
 export class CaApi {
@@ -29,7 +30,9 @@ export class CaApi {
    * @throws QuorateError caInUse if that could lock out a manager, worker or token, unless `force`
    * is set.
    */
-  prune({ force = false }: { readonly force?: boolean } = {}): Promise<ResponseOf<'pruneCa'>> {
+  async prune(options: { readonly force?: boolean } = {}): Promise<ResponseOf<'pruneCa'>> {
+    checkOptions('ca.prune', options, { force: 'boolean' });
+    const { force = false } = options;
     return this.#caller.request('pruneCa', { query: { force: `${force}` } });
   }
 

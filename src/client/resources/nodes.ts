@@ -43,7 +43,7 @@ export class NodesApi {
    * deadline, or if the node is undrained in the meantime.
    */
   async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
-    checkOptions('nodes.drain', options, { deadline: true, wait: true, onProgress: true });
+    checkOptions('nodes.drain', options, { deadline: true, wait: 'boolean', onProgress: true });
     const { deadline, wait } = options;
     const query = deadline === undefined ? {} : { deadline };
     const node = await this.#caller.request('drainNode', { params: { id }, query });

@@ -8,6 +8,7 @@ import type {
   QueueView,
 } from '../../protocol/schemas/queues.js';
 import { type Caller, checkFinite } from '../caller.js';
+import { checkOptions, requireFields, requireValues } from '../check-options.js';
 import type { List } from '../list.js';
 
 /** `client.queues`: the settings, counts and pauses of queues. */
@@ -78,6 +79,7 @@ export class QueuesApi {
    * @throws QuorateError invalidRequest (with field and reason), tooManyQueues, stateFull.
    */
   async upsert(name: string, options: QueueOptions): Promise<QueueView> {
+    requireFields('queues.upsert', 'the settings', options);
     return this.#caller.request('upsertQueue', {
       params: { id: name },
       body: checkFinite(options),
@@ -118,7 +120,9 @@ export class QueuesApi {
    * lets that group continue, skipping the task and the failed tasks before it.
    * @throws QuorateError taskNotFound or taskNotFinished, for `after`.
    */
-  resume(name: string, options: { readonly after?: string } = {}): Promise<PausesResponse> {
+  async resume(name: string, options: { readonly after?: string } = {}): Promise<PausesResponse> {
+    checkOptions('queues.resume', options, { after: true });
+    requireValues('queues.resume', options);
     return this.#caller.request('resume', { body: { ...options, ...toPauseBody(name) } });
   }
 

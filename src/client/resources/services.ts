@@ -72,7 +72,7 @@ export class ServicesApi {
    * @throws QuorateError serviceNotFound, serviceConflict.
    */
   async restart(id: string, options: { readonly migrate?: boolean } = {}): Promise<ServiceView> {
-    checkOptions('services.restart', options, { migrate: true });
+    checkOptions('services.restart', options, { migrate: 'boolean' });
     const requestId = randomString(this.#caller.context.random, 16);
     // The id keeps a retried request from starting a second rollout.
     const body = { requestId, ...(options.migrate && { migrate: true }) };

@@ -4,6 +4,7 @@ import type { CreatedToken, CreateTokenBody, TokenView } from '../../protocol/sc
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { type Caller, isRejectedRepeat } from '../caller.js';
+import { requireValues } from '../check-options.js';
 import type { List } from '../list.js';
 
 /** `client.tokens`: the credentials of people, programs and nodes. */
@@ -31,9 +32,14 @@ export class TokensApi {
    * Creates a token. The token's text appears only in this response, in `token`. The client's own
    * retries return the same token. To be able to repeat the call yourself after `outcomeUnknown`,
    * pass a random `secret` of your own. Needs the role admin.
-   * @throws QuorateError invalidRequest, nameConflict.
+   * @throws QuorateError invalidRequest, also if a limit such as `queues` or `ttl` is present but
+   * undefined; nameConflict.
    */
-  create(request: CreateTokenBody): Promise<CreatedToken> {
+  async create(request: CreateTokenBody): Promise<CreatedToken> {
+    requireValues('tokens.create', request, ['queues', 'labels']);
+    const hasLifetime = request.ttl !== undefined || request.expiresAt !== undefined;
+    if (!hasLifetime) requireValues('tokens.create', request, ['ttl', 'expiresAt']);
+
     // The secret must not come from the client's own source of randomness, which may be seeded.
     return this.#caller.request('createToken', {
       body: { ...request, secret: request.secret ?? randomString(systemRandom, SECRET_LENGTH) },

@@ -105,7 +105,7 @@ export class VolumesApi {
     nodeId: string,
     options: { readonly allowOutdated?: boolean } = {},
   ): Promise<VolumeView> {
-    checkOptions('volumes.move', options, { allowOutdated: true });
+    checkOptions('volumes.move', options, { allowOutdated: 'boolean' });
     return this.#caller.request('moveVolume', {
       params: { id: name },
       body: { nodeId, ...options },
@@ -184,11 +184,11 @@ export class VolumesApi {
    * @throws QuorateError backupNotFound, backupDamaged; volumeConflict if the node lacks space or
    * cannot run the volume's services.
    */
-  planRestore(
+  async planRestore(
     name: string,
     options: { readonly nodeId?: string; readonly backup?: string; readonly test?: boolean } = {},
   ): Promise<RestorePlan> {
-    checkOptions('volumes.planRestore', options, { nodeId: true, backup: true, test: true });
+    checkOptions('volumes.planRestore', options, { nodeId: true, backup: true, test: 'boolean' });
     const { test, ...choice } = options;
     const query = test ? ({ ...choice, test: 'true' } as const) : choice;
     const input = { params: { id: name }, query };

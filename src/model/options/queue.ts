@@ -17,6 +17,7 @@ import { TASK_ROWS } from './task.js';
 import {
   boolean,
   duration,
+  gracePeriod,
   integer,
   type MapOf,
   map,
@@ -116,7 +117,7 @@ const GROUP_LIMITS = {
 } as ValueType<MapOf<Patch<typeof GROUP_ROWS> | null>, MapOf<GroupLimits>>;
 
 const retention = (outcome: string) =>
-  option(duration({ max: '36500d' }), {
+  option(gracePeriod('36500d'), {
     default: null,
     description: `How long ${outcome} tasks are kept`,
     defaultText: "the managers' retention",

@@ -78,10 +78,13 @@ export function duration(bounds: {
   readonly min?: string;
   readonly max: string;
   readonly allowsNegative?: boolean;
+  /** Accepts 0 although `min` is higher. */
+  readonly allowsZero?: boolean;
 }): ValueType<number | string, number> {
-  const { min = '0', max, allowsNegative } = bounds;
+  const { min = '0', max, allowsNegative, allowsZero } = bounds;
   const [minMs, maxMs] = [toMilliseconds(min), toMilliseconds(max)];
-  const range = minMs === 0 ? `at most ${max}` : `from ${min} to ${max}`;
+  const span = `from ${min} to ${max}${allowsZero ? ', or 0' : ''}`;
+  const range = minMs === 0 ? `at most ${max}` : span;
 
   return {
     // Only `check` has the bounds, so that numbers and texts get the same error.
@@ -93,18 +96,25 @@ export function duration(bounds: {
       // `toMilliseconds` would turn a negative number into 0, and so hide the mistake.
       const isForbiddenNegative = typeof value === 'number' && value < 0 && !allowsNegative;
       const ms = isForbiddenNegative ? value : toMilliseconds(value);
-      if (ms >= minMs && ms <= maxMs) return null;
+      if ((ms >= minMs && ms <= maxMs) || (ms === 0 && allowsZero)) return null;
 
       const advice = `give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`;
       if (Number.isNaN(ms)) return invalid(value, `a valid duration: ${advice}`);
       const given = typeof value === 'string' ? value : formatExactDuration(value);
-      const reason = `${given} is out of range: give a duration from ${min} to ${max}`;
-      return { path: [], reason };
+      const mayMeanSeconds = allowsZero && typeof value === 'number' && ms > 0 && ms < minMs;
+      const hint = mayMeanSeconds ? `. If you mean seconds, write ${ms}s` : '';
+      return { path: [], reason: `${given} is out of range: give a duration ${span}${hint}` };
     },
     toStored: toMilliseconds,
     format: formatExactDuration,
   };
 }
+
+/**
+ * A period after which tasks are deleted or stopped. Somebody who writes 30 means seconds or days,
+ * so 1 to 999 ms are refused. 0 means at once.
+ */
+export const gracePeriod = (max: string) => duration({ min: '1s', max, allowsZero: true });
 
 /** 9999-12-31T23:59:59.999Z */
 const YEAR_9999_MS = 253_402_300_799_999;

@@ -13,7 +13,7 @@ import {
 import type { Resources } from '../../model/model.js';
 import { mapRows } from '../../model/options/option.js';
 import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.js';
-import { duration, time } from '../../model/options/types.js';
+import { duration, gracePeriod, time } from '../../model/options/types.js';
 import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/scope.js';
 import type { FieldPath } from '../errors.js';
 
@@ -38,11 +38,11 @@ export const Labels = Type.Unsafe<Record<string, string>>(TASK_ROWS.labels.schem
 
 /** The durations that are only arguments of requests. Stored durations are in model/options/. */
 export const REQUEST_DURATIONS = {
-  deadline: duration({ max: '365d' }),
+  deadline: gracePeriod('365d'),
   every: duration({ min: '1s', max: '30d' }),
   duration: duration({ max: '30d' }),
   idleTimeout: duration({ min: '1s', max: '12h' }),
-  olderThan: duration({ max: '36500d' }),
+  olderThan: gracePeriod('36500d'),
   ttl: duration({ max: '36500d' }),
   wait: duration({ max: '60s' }),
 };

@@ -145,7 +145,7 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
 
   await t.test('a handler can store a checkpoint after it was asked to stop', async (t) => {
     const id = await begin();
-    await client.nodes.drain(worker.nodeId, { deadline: '1ms', wait: true });
+    await client.nodes.drain(worker.nodeId, { deadline: 0, wait: true });
     await client.nodes.undrain(worker.nodeId);
     t.equal((await client.waitFor(id)).result?.value, 'shutdown');
   });

@@ -116,7 +116,7 @@ t.test('attempts on real processes', async (t) => {
     await waitFor('it to be stuck', async () => (await client.getTask('stuck')).stuckAt > 0);
     await t.rejects(client.submit('deaf', { gate }, options), { code: 'uniqueConflict' });
     t.match(await metrics(), /^quorate_alerts\{code="taskStuck".* 1$/m);
-    t.match(await cluster.cli('nodes', 'drain', 'plain', '--wait', '--deadline', '1ms'), {
+    t.match(await cluster.cli('nodes', 'drain', 'plain', '--wait', '--deadline', '0'), {
       code: 1,
       stderr: /1 task left.*drainIncomplete.*cancel --force stuck/s,
     });
@@ -135,7 +135,7 @@ t.test('attempts on real processes', async (t) => {
       { ...on('threads'), unique: 'key', stopTimeout: 0, id: 'moved' },
     );
     await untilRunning('moved');
-    t.equal((await client.nodes.drain('threads', { deadline: '1ms', wait: true })).tasks, 0);
+    t.equal((await client.nodes.drain('threads', { deadline: 0, wait: true })).tasks, 0);
     t.match(await client.getTask('moved'), { state: 'pending', attempt: 0 });
   });
 

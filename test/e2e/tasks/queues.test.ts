@@ -40,7 +40,7 @@ t.test('invalid settings are rejected with their field, and change nothing', asy
     ],
     [{ perGroup: { concurrency: 1.5 } }, /perGroup.concurrency.*integer/],
     [{ retention: { failed: 'long' } }, /retention.failed: "long" is not a valid duration/],
-    [{ retention: { failed: -1 } }, /retention.failed.* from 0/],
+    [{ retention: { failed: -1 } }, /retention.failed.* from 1s to 36500d, or 0/],
     [
       { defaults: { backoff: { delay: 'soon' } } },
       /defaults.backoff.delay: "soon" is not a valid duration/,

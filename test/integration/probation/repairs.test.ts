@@ -88,9 +88,9 @@ t.test('a task is pending if a drain overtakes the move of its step', async (t) 
   const id = await fleet.submit('work');
   await fleet.elapse(400);
 
-  await cluster.call('drainNode', { params: { id: 'second' }, query: { deadline: '100ms' } });
+  await cluster.call('drainNode', { params: { id: 'second' }, query: { deadline: '1s' } });
   cluster.holdsStops = true;
-  await cluster.elapse(1000);
+  await cluster.elapse(1900);
   const worker = must(cluster.workers.get('second'), 'the worker has joined');
   const errors = [{ name: 'NonRetryableError', message: 'moved', code: 'stepMoved' }];
   const result = { error: 'moved', errors, nonRetryable: true };

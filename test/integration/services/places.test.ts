@@ -70,7 +70,7 @@ const EVENTS: Record<
   'a cancel': async (cluster) =>
     cluster.call('cancelTask', { params: { id: idsOf(await cluster.get('s'))[0] }, body: {} }),
   'a drain that is undone': async (cluster) => {
-    await cluster.call('drainNode', { params: { id: 'w1' }, query: { deadline: '1ms' } });
+    await cluster.call('drainNode', { params: { id: 'w1' }, query: { deadline: 0 } });
     await cluster.elapse(1000);
     await cluster.call('undrainNode', { params: { id: 'w1' } });
   },

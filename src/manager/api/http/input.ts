@@ -58,6 +58,9 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
         'body',
       );
 
+    if (contract.requiresBody && raw.body == null)
+      throw fieldError([], 'is missing: send the settings, or {} for the defaults', 'body');
+
     const params = parseParams(raw.params);
     const body = parseBody(raw.body);
     const query = parseQuery(raw.query);

@@ -1,0 +1,53 @@
+/**
+ * JavaScript ignores surplus arguments, so `cluster.pause('mail')` would pause the whole cluster,
+ * and `deleteTask(id, { dryRun: true })` would delete the task. The calls that change something
+ * therefore refuse an argument that they would not read. client.ts lists those calls.
+ */
+import { QuorateError } from '../protocol/errors.js';
+import { describeType } from './check-options.js';
+
+type Call = (...args: unknown[]) => Promise<unknown>;
+
+/** The number of parameters of each method, which the compiler compares with its signature. */
+type ParameterCounts<Api> = {
+  readonly [Name in keyof Api]?: Api[Name] extends (...args: infer Args) => Promise<unknown>
+    ? Required<Args>['length']
+    : never;
+};
+
+/** What the caller has probably meant, for the calls that have a narrower sibling. */
+const ADVICE: Readonly<Record<string, string>> = {
+  'cluster.pause': 'To pause one queue, call queues.pause(name)',
+  'cluster.resume': 'To resume one queue, call queues.resume(name)',
+  'queues.pause': 'To pause one group, call queues.pauseGroup(name, group)',
+  'queues.reset': 'To change the limits of one group, call queues.updateGroup',
+};
+
+/** Makes these methods of a class reject surplus arguments. `prefix` is for the error message. */
+export function limitArguments<Api>(
+  prefix: string,
+  { prototype }: { readonly prototype: Api },
+  counts: ParameterCounts<NoInfer<Api>>,
+): void {
+  const methods = prototype as Record<string, Call>;
+  for (const [name, count] of Object.entries(counts) as [string, number][]) {
+    const method = methods[name] as Call;
+    methods[name] = function (...given) {
+      const args = omitMapArguments(given);
+      const surplus = args.slice(count).find((value) => value != null && typeof value !== 'number');
+      if (surplus === undefined) return method.apply(this, args);
+
+      // The message does not quote the argument, because the argument could be a secret.
+      const advice = ADVICE[prefix + name] ?? 'Remove that argument';
+      const detail = `${prefix}${name}: got a surplus argument (${describeType(surplus)}), which would be ignored. Nothing was done. ${advice}`;
+      return Promise.reject(new QuorateError('invalidRequest', detail));
+    };
+  }
+}
+
+/** `ids.map(call)` passes an index and the array after each id. */
+function omitMapArguments(args: unknown[]): unknown[] {
+  const [item, index, array] = args;
+  const isFromMap = args.length === 3 && typeof index === 'number' && Array.isArray(array);
+  return isFromMap ? [item] : args;
+}

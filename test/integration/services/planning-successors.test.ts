@@ -2,6 +2,7 @@
 
 import { findInstanceOf } from '../../../src/cluster/queries/instance-workers.js';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
+import { planService } from '../../../src/scheduler/services/reconcile.js';
 import t from '../../exact-tap.js';
 import {
   EXCLUSIVE,
@@ -12,8 +13,9 @@ import {
   STOPS_FIRST,
   serving,
   slots,
+  writer,
 } from '../../unit/services/definitions.js';
-import { StateCluster, UPDATE } from '../../unit/services/state-cluster.js';
+import { SECOND, StateCluster, UPDATE } from '../../unit/services/state-cluster.js';
 
 /** Updates `web` to a version that hangs, crashes an old instance, and waits for its backoff. */
 async function crashDuringUpdate(cluster: StateCluster, ...fields: object[]): Promise<string> {
@@ -60,6 +62,23 @@ for (const [mode, fields] of Object.entries({ replicated: {}, global: GLOBAL }))
     t.equal(cluster.instances(), 'v2@n1:starting');
   });
 }
+
+/** v2 has no room. Both old instances crash, and only the backoff of the instance on n1 is over. */
+async function planAfterCrashes(define: typeof program) {
+  const cluster = await serving([4, 4], define('v1', replicas(2), STOPS_FIRST));
+  for (const id of ['n1', 'n2']) cluster.occupy(id, 3);
+  await cluster.define(define('v2', replicas(2), slots(2), STOPS_FIRST));
+  cluster.reportExit(cluster.find('v1@n1').instance.id, 1);
+  cluster.nowMs += SECOND;
+  cluster.reportExit(cluster.find('v1@n2').instance.id, 1);
+
+  return planService(cluster.context, cluster.service())?.start.map(({ version }) => version);
+}
+
+t.test('a plan starts both versions at once, unless they could meet as writers', async (t) => {
+  t.same(await planAfterCrashes(program), [1, 2]);
+  t.same(await planAfterCrashes(writer), [1]);
+});
 
 t.test('the new version takes over once it has served', async (t) => {
   const cluster = await serving([6], program('v1', replicas(3)));

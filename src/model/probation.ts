@@ -8,10 +8,13 @@
  * 3. A good version can fail while it connects or fills a cache. So the strikes of a *warm-up*,
  *    which begins with the first failure, only make the rollout wait.
  * 4. Six further strikes without a success fail the rollout. Three successes without a strike would
- *    have passed the handler instead. Both results are final.
+ *    have passed the handler instead. Later failures do not undo a pass.
  *
  * A handler that throws after a sleep reaches that sleep every time. So a handler has two *tallies*,
  * one for new tasks and one for tasks that have woken from a wait, and each is judged by itself.
+ *
+ * A `stepMismatch` is no matter of chance, and is never a strike. If the task then continues on v1,
+ * the mismatch is *confirmed*. Two such tasks fail the rollout, even after a pass.
  *
  * This file has the record and all rules about evidence. cluster/commands/probation.ts feeds the
  * record, and cluster/queries/probation.ts derives from the record where a task may run.
@@ -23,12 +26,13 @@ import type { ClusterTime } from './time.js';
 
 export const SUCCESSES_TO_PASS = 3;
 export const STRIKES_TO_FAIL = 6;
+const MISMATCHES_TO_FAIL = 2;
 const MAX_SAVED_STRIKES = 3;
 const FAILURES_OF_BROKEN_OLD = 3;
 /** How long the new version gets no task after a failure, in its warm-up and afterwards. */
 const WARM_UP_PAUSE_MS = 5000;
 const PAUSE_MS = 1000;
-/** How long a rollout waits after the first failure and after each strike. */
+/** How long a rollout waits after the first failure, and after each strike or mismatch. */
 const WAIT_MS = 60_000;
 /** All waits for a handler end this long after its warm-up. */
 const MAX_WAIT_MS = 270_000;
@@ -73,7 +77,7 @@ const NEW_TALLY = {
   successes: 0,
   /** The strikes since the latest success on the new version, without those of the warm-up. */
   strikes: 0,
-  /** Whether there has been any strike, even in the warm-up. */
+  /** Whether there has been any strike, even in the warm-up, or a confirmed mismatch. */
   hasHadStrike: false,
   /** True before the first result and after a `stepMismatch`: the versions may be incompatible. */
   mayBeIncompatible: true,
@@ -92,7 +96,12 @@ const NEW_TALLY = {
   oldFailures: 0 as number | null,
 };
 
-export type Tally = TallyKey & Readonly<typeof NEW_TALLY>;
+export interface Tally extends TallyKey, Readonly<typeof NEW_TALLY> {
+  /** Until when the old instances must keep running because of a mismatch. No success ends this wait. */
+  readonly mismatchWaitsUntil?: ClusterTime;
+  /** The tasks whose mismatch is confirmed, including those that other tallies had confirmed before. */
+  readonly mismatchedIds?: readonly TaskId[];
+}
 
 /** What is known about a version. It stays until a worker of a later version registers. */
 export interface Probation {
@@ -111,7 +120,11 @@ export const getTally = ({ tallies }: Probation, key: TallyKey): Tally =>
 
 export const hasPassed = ({ successes }: Tally): boolean => successes >= SUCCESSES_TO_PASS;
 
-export const isRefused = ({ strikes }: Tally): boolean => strikes >= STRIKES_TO_FAIL;
+export const isIncompatible = ({ mismatchedIds = [] }: Tally): boolean =>
+  mismatchedIds.length >= MISMATCHES_TO_FAIL;
+
+export const isRefused = (tally: Tally): boolean =>
+  tally.strikes >= STRIKES_TO_FAIL || isIncompatible(tally);
 
 export const hasFailedOnNew = ({ latestFailure }: Tally): boolean => latestFailure !== null;
 
@@ -120,7 +133,7 @@ export const isOldBroken = ({ oldFailures }: Tally): boolean =>
 
 /** Until when the rollout waits for this tally. The time may have passed. */
 export const getWaitEnd = (tally: Tally): ClusterTime =>
-  isOldBroken(tally) ? 0 : tally.waitsUntil;
+  isOldBroken(tally) ? 0 : Math.max(tally.waitsUntil, tally.mismatchWaitsUntil ?? 0);
 
 /** Until when the rollout stops no old instance. The time may have passed. */
 export const getLatestWaitEnd = ({ tallies }: Probation): ClusterTime =>
@@ -155,7 +168,12 @@ export function withSuccessOnNew(tally: Tally, nowMs: ClusterTime): Tally {
   return endsWait ? { ...counted, waitsUntil: Math.min(tally.waitsUntil, nowMs) } : counted;
 }
 
-/** A `stepMismatch` depends only on the code and the history, so no warm-up can explain it. */
+const shorten = (failure: TaskFailure): TaskFailure => ({
+  ...failure,
+  error: failure.error.slice(0, MAX_ERROR_CHARS),
+});
+
+/** `isMismatch` is true only without the rule `confirmedMismatches`. No warm-up explains a mismatch. */
 export function withFailureOnNew(
   tally: Tally,
   failure: TaskFailure,
@@ -168,14 +186,14 @@ export function withFailureOnNew(
     ...tally,
     warmUpEndsAt,
     mayBeIncompatible: isMismatch,
-    latestFailure: { ...failure, error: failure.error.slice(0, MAX_ERROR_CHARS) },
+    latestFailure: shorten(failure),
     pausedUntil: nowMs + (mayBeCold ? WARM_UP_PAUSE_MS : PAUSE_MS),
   };
   if (!hasOldWorker) return failed;
 
   const waitsUntil = Math.min(nowMs + WAIT_MS, warmUpEndsAt + MAX_WAIT_MS);
   if (tally.allowedStrikes === 0) {
-    const isFirstResult = !hasFailedOnNew(tally) && tally.successes === 0;
+    const isFirstResult = tally.warmUpEndsAt === null && tally.successes === 0;
     return isFirstResult ? { ...failed, waitsUntil } : failed;
   }
 
@@ -203,6 +221,30 @@ export function withFailureOnOld(tally: Tally): Tally {
   const { oldFailures, allowedStrikes } = tally;
   if (oldFailures === null) return allowedStrikes === 0 ? tally : { ...tally, allowedStrikes: 0 };
   return isOldBroken(tally) ? tally : { ...tally, oldFailures: oldFailures + 1 };
+}
+
+/** The rollout waits, so that an old worker is still there to try the task. */
+export function withMismatchOnNew(tally: Tally, failure: TaskFailure, moment: Moment): Tally {
+  const { nowMs, startedAt, warmUpMs, hasOldWorker } = moment;
+  const failed = { ...tally, mayBeIncompatible: true, latestFailure: shorten(failure) };
+  const mismatchWaitsUntil = Math.min(nowMs + WAIT_MS, startedAt + warmUpMs + MAX_WAIT_MS);
+  return hasOldWorker ? { ...failed, mismatchWaitsUntil } : failed;
+}
+
+/** A task that mismatches on both versions, such as a workflow of an abandoned release, proves nothing. */
+export const withMismatchOnBoth = (tally: Tally): Tally =>
+  tally.mismatchedIds === undefined ? { ...tally, mismatchWaitsUntil: 0 } : tally;
+
+export function withConfirmedMismatch(
+  tally: Tally,
+  failure: TaskFailure,
+  { tallies }: Probation,
+): Tally {
+  const earlierIds = tallies.flatMap(({ mismatchedIds = [] }) => mismatchedIds);
+  if (earlierIds.includes(failure.taskId)) return tally;
+
+  const mismatchedIds = [...earlierIds, failure.taskId];
+  return { ...tally, mismatchedIds, hasHadStrike: true, latestFailure: shorten(failure) };
 }
 
 /** Why the rollout must fail, or null. The reason continues the words "There was". */

@@ -74,7 +74,10 @@ export const findRelease = (number: number, { releases }: Versions): string | un
  *
  * Each release deletes the rules of the release before it (docs/internals/releasing.md).
  */
-export const RULES = {} as const satisfies Record<string, number>;
+export const RULES = {
+  /** Probation counts a `stepMismatch` only if the task then continues on the old version. */
+  confirmedMismatches: 10,
+} as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;
 

@@ -13,10 +13,16 @@ export const NOTHING_COMPARED =
 export const ADVICE_FOR_GOOD_RELEASE =
   'If the release is good and only needs longer to warm up, raise update.warmUp. If it cannot work beside the old version, for example because the database has no connections to spare, set update.maxSurge to 0. To deploy it without this check, set update.probation to false';
 
+export const ADVICE_FOR_INCOMPATIBLE_RELEASE =
+  'This version cannot continue workflows that the old version can. If the release drops those workflows on purpose, deploy it with update.probation: false';
+
 const WARNING_WITHOUT_VERDICT =
   'warning: this version may be broken, because a handler has had errors and has not passed. Check quorate failures, and go back with quorate applications rollback if necessary';
 
-export function describeResults({ successes, strikes, isWarmingUp }: HandlerProbationView): string {
+export function describeResults(view: HandlerProbationView): string {
+  const { successes, strikes, isWarmingUp, error } = view;
+  if (successes >= SUCCESSES_TO_PASS && error !== null) return 'a stepMismatch after its pass';
+
   const counts = `${successes} of ${SUCCESSES_TO_PASS} successes, ${strikes} of ${STRIKES_TO_FAIL} strikes`;
   return isWarmingUp ? `${counts}; it has failed, but may still be warming up` : counts;
 }

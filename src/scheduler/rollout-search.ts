@@ -49,7 +49,7 @@ export class RolloutSearch {
     for (const { task, node } of inFlight.listAssigned()) this.onPlaced(task, node);
   }
 
-  /** PERF: once a handler has passed, its ordinary tasks are placed as if there were no rollout. */
+  /** PERF: once a handler has passed, its new tasks are placed as if there were no rollout. */
   concerns(task: WaitingTask): boolean {
     const { returningWorkers } = this.#context.state.services;
     for (const service of this.#services.get(nameOf(task)) ?? []) {

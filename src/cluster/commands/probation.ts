@@ -20,16 +20,21 @@ import {
   type Moment,
   type Probation,
   type Tally,
+  withConfirmedMismatch,
   withFailureOnNew,
   withFailureOnOld,
+  withMismatchOnBoth,
+  withMismatchOnNew,
   withStartOnNew,
   withSuccessOnNew,
   withSuccessOnOld,
 } from '../../model/probation.js';
 import { queueOf } from '../../model/queue.js';
 import { findCurrentProbation, getWarmUpMs, type Service } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
 import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
 import {
+  findMismatchOnNew,
   findRolloutWorker,
   getRole,
   hasBegunOnNew,
@@ -77,17 +82,18 @@ export function onServiceChanged(context: ApplyContext, { id }: Service): void {
 
 type JudgedWorker = RolloutWorker & { readonly moment: Moment };
 
-/** Returns null if nothing that the task does on this node can change its tally. */
+/** Returns null if the result cannot change the task's tally. Only a mismatch counts after a pass. */
 function findJudgedWorker(
   state: ClusterState,
   task: TaskEntry,
   node: NodeEntry,
+  isAboutMismatch = false,
 ): JudgedWorker | null {
   const worker = findRolloutWorker(state, task, node);
   if (worker === null || findCurrentProbation(worker.service) === null) return null;
 
   const { service, role, probation, tally } = worker;
-  if (hasPassed(tally) || isRefused(tally)) return null;
+  if ((hasPassed(tally) && !isAboutMismatch) || isRefused(tally)) return null;
 
   const moment = {
     nowMs: state.nowMs,
@@ -97,7 +103,7 @@ function findJudgedWorker(
   };
   // A late result of the last old worker must not make the rollout wait, and start that version again.
   const isOldAndServing = role === 'old' && moment.hasOldWorker;
-  return role === 'new' || isOldAndServing ? { ...worker, moment } : null;
+  return role === 'new' || isOldAndServing || isAboutMismatch ? { ...worker, moment } : null;
 }
 
 function putTally(context: ApplyContext, worker: RolloutWorker, changed: Tally): void {
@@ -131,6 +137,8 @@ export function judgeEndedRun(
   timeoutInStep: string | null = null,
 ): void {
   const { state } = context;
+  confirmMismatch(context, task, node);
+
   const worker = findJudgedWorker(state, task, node);
   if (worker === null) return;
   if (timeoutInStep !== null) {
@@ -152,6 +160,16 @@ export function judgeEndedRun(
   const changed =
     role === 'new' ? withSuccessOnNew(tally, state.nowMs) : withSuccessOnOld(tally, isFirstTry);
   putTally(context, worker, changed);
+}
+
+/** Records that an old worker has continued a task that the new version could not continue. */
+function confirmMismatch(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const run = findMismatchOnNew(context.state, task);
+  const worker = run && findJudgedWorker(context.state, task, node, true);
+  if (run === null || worker?.role !== 'old') return;
+
+  const failure = { taskId: task.id, queue: queueOf(task), error: run.reason ?? '' };
+  putTally(context, worker, withConfirmedMismatch(worker.tally, failure, worker.probation));
 }
 
 /** Called for each entry that an attempt appends, except for the backoff of a postponed step. */
@@ -217,11 +235,25 @@ export function judgeFailedRun(
   node: NodeEntry,
   failure: FailedRun,
 ): void {
+  const isMismatch = isStepMismatch(failure);
+  if (isMismatch && hasRule(context.state, 'confirmedMismatches')) {
+    judgeMismatch(context, task, node, failure.result.error ?? '');
+    return;
+  }
+
   const worker = findJudgedWorker(context.state, task, node);
   if (worker === null || failure.hasDelay) return;
 
   // An old version is not broken just because it does not know the new inputs or histories.
-  const isMismatch = isStepMismatch(failure);
   if (worker.role === 'old' && (isMismatch || failure.isRejected)) return;
   recordFailure(context, worker, task, failure.result.error ?? '', isMismatch);
+}
+
+function judgeMismatch(context: ApplyContext, task: TaskEntry, node: NodeEntry, error: string) {
+  const worker = findJudgedWorker(context.state, task, node, true);
+  if (worker?.role === 'new') {
+    const failure = { taskId: task.id, queue: queueOf(task), error };
+    putTally(context, worker, withMismatchOnNew(worker.tally, failure, worker.moment));
+  } else if (worker?.role === 'old' && findMismatchOnNew(context.state, task) !== null)
+    putTally(context, worker, withMismatchOnBoth(worker.tally));
 }

@@ -15,7 +15,7 @@
 
 import { isFailure } from '../../model/attempts.js';
 import type { NodeId } from '../../model/ids.js';
-import { handlerOf, type Task, type TaskSpec } from '../../model/model.js';
+import { type Attempt, handlerOf, type Task, type TaskSpec } from '../../model/model.js';
 import { variantOf } from '../../model/node.js';
 import {
   getLatestWaitEnd,
@@ -37,6 +37,7 @@ import {
   type Service,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { canEverFit } from '../state/fit.js';
 import { hashString } from '../state/id-hash.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
@@ -126,12 +127,26 @@ function hasFailedOnOld(state: ClusterState, { startedAt }: Probation, task: Pla
   return (findRolloutWorker(state, task, node)?.role ?? 'old') === 'old';
 }
 
+/** The run with the task's latest `stepMismatch`, if that run was on the new version. */
+export function findMismatchOnNew(state: ClusterState, task: PlannedTask): Attempt | null {
+  if (state.services.onProbation.size === 0 || !hasRule(state, 'confirmedMismatches')) return null;
+
+  const run = task.status.attempts.findLast(({ errors }) => errors[0]?.code === 'stepMismatch');
+  const node = run && state.nodes.get(run.nodeId);
+  return node && findRolloutWorker(state, task, node)?.role === 'new' ? run : null;
+}
+
 /** Whether the task has reached its first wait on a worker of the new version. */
 export function hasBegunOnNew(state: ClusterState, task: PlannedTask): boolean {
   const run = task.status.attempts.find(({ outcome }) => outcome === 'suspended');
   const node = run && state.nodes.get(run.nodeId);
   return node !== undefined && findRolloutWorker(state, task, node)?.role === 'new';
 }
+
+/** Idle old workers could take all workflows from before the rollout, and so hide a mismatch. */
+const mayRevealMismatch = ({ startedAt }: Probation, task: PlannedTask): boolean =>
+  !hasOneAttempt(task) &&
+  task.status.attempts.some((run) => run.outcome === 'suspended' && run.assignedAt < startedAt);
 
 /** Whether a task that has failed gets its next try on a new version that has yet to pass. */
 const isRetriedOnNew = (state: ClusterState, worker: RolloutWorker, task: PlannedTask): boolean =>
@@ -153,7 +168,13 @@ export function isPreferredInRollout(
   if (worker === null || findCurrentProbation(worker.service) === null) return false;
 
   const { role, probation, tally } = worker;
-  if (hasPassed(tally)) return role === 'new' && hasFailedOnOld(state, probation, task);
+  if (findMismatchOnNew(state, task) !== null) return role === 'old';
+  if (hasPassed(tally)) {
+    const prefersNew = isRetry(task)
+      ? hasFailedOnOld(state, probation, task)
+      : mayRevealMismatch(probation, task);
+    return role === 'new' && prefersNew;
+  }
   if (isRetry(task)) return role === (isRetriedOnNew(state, worker, task) ? 'new' : 'old');
   if (hasOneAttempt(task)) return role === 'new' && isOldBroken(tally);
 
@@ -165,7 +186,8 @@ export function isPreferredInRollout(
 /** False if the service's rollout certainly neither attracts the task nor keeps it away. */
 export function needsRouting({ probation }: Service, task: PlannedTask): boolean {
   if (probation === undefined) return false;
-  return !hasPassed(getTally(probation, getTallyKey(task))) || isRetry(task) || hasOneAttempt(task);
+  if (isRetry(task) || hasOneAttempt(task) || mayRevealMismatch(probation, task)) return true;
+  return !hasPassed(getTally(probation, getTallyKey(task)));
 }
 
 /** Whether the task's handler has yet to prove itself in the version that the node runs. */

@@ -68,8 +68,8 @@ function describeTally(
 
 function getState(service: Service, tally: Tally, nowMs: ClusterTime): HandlerState {
   if (isRefused(tally)) return 'failed';
-  if (hasPassed(tally)) return 'passed';
   if (findCurrentProbation(service) !== null && nowMs < getWaitEnd(tally)) return 'comparing';
+  if (hasPassed(tally) && tally.mismatchedIds === undefined) return 'passed';
   if (tally.successes > 0 && !tally.hasHadStrike) return 'working';
   return hasFailedOnNew(tally) ? 'inconclusive' : 'untried';
 }

@@ -4,6 +4,7 @@ import { countDesired, isAvailable, observeAll } from '../../cluster/queries/ser
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
+import { isIncompatible } from '../../model/probation.js';
 import { isWithin, type Scope } from '../../model/scope.js';
 import {
   getVersion,
@@ -12,7 +13,10 @@ import {
   type RolloutFailure,
   type Service,
 } from '../../model/service.js';
-import { ADVICE_FOR_GOOD_RELEASE } from '../../protocol/probation-text.js';
+import {
+  ADVICE_FOR_GOOD_RELEASE,
+  ADVICE_FOR_INCOMPATIBLE_RELEASE,
+} from '../../protocol/probation-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { findObstacle } from '../../scheduler/services/obstacles.js';
 import type { Replica } from '../replica/replica.js';
@@ -138,7 +142,10 @@ function describeRollout(
 export function listFailureAdvice(state: ClusterState, service: Service): string[] {
   const advice = describeSecretFailure(state, service);
   const hasFailedProbation = service.rollout.failure?.queues !== undefined;
-  return hasFailedProbation ? [...advice, ADVICE_FOR_GOOD_RELEASE] : advice;
+  if (!hasFailedProbation) return advice;
+
+  const hasMismatches = service.probation?.tallies.some(isIncompatible);
+  return [...advice, hasMismatches ? ADVICE_FOR_INCOMPATIBLE_RELEASE : ADVICE_FOR_GOOD_RELEASE];
 }
 
 const HIDDEN_REASON =

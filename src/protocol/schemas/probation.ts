@@ -6,7 +6,7 @@ const HandlerStateSchema = Type.Object({
   handler: Type.String(),
   state: Type.Enum(HANDLER_STATES, {
     description:
-      '`failed`: the handler has had six strikes. `comparing`: the rollout is waiting for this handler. `inconclusive`: tasks have failed on the new version, but there is no verdict. `working`: one or two tasks have succeeded there, and there was no strike. `passed`: three tasks have succeeded there since the latest strike. `untried`: no task has succeeded or failed on the new version',
+      '`failed`: the handler has had six strikes, or two tasks have had a `stepMismatch` on the new version and then continued on the old version. `comparing`: the rollout is waiting for this handler. `inconclusive`: tasks have failed on the new version, but there is no verdict. `working`: one or two tasks have succeeded there, and there was no strike. `passed`: three tasks have succeeded there since the latest strike. `untried`: no task has succeeded or failed on the new version',
   }),
   successes: Type.Integer({
     description: 'The successes on the new version since the latest strike. Three pass the handler',

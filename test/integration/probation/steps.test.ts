@@ -157,15 +157,22 @@ t.test('a stepMismatch counts after the handler has passed', async (t) => {
   t.same(await fleet.finish(), []);
 });
 
-// The workflows that have begun on the new version wake before the sixth strike, and succeed there.
-for (const sleepMs of [1, 3000, 8000])
+// A workflow that has begun on the new version fails if it is still asleep at the rollback. Before
+// cluster version 10, the verdict came so late that none of them was.
+for (const [sleepMs, maxFailed] of [
+  [1, 0],
+  [3000, 3],
+  [8000, 3],
+] as const)
   t.test(`incompatible code whose workflows sleep for ${sleepMs} ms is rolled back`, async (t) => {
     const fleet = await openFleet(t, incompatible(sleepMs));
     fleet.addLoad(3, 'order');
     await fleet.elapse(5000);
 
     t.equal(await fleet.rollOut('v2'), 'rolledBack');
-    t.same(await fleet.finish(), []);
+    const errors = await fleet.finish();
+    t.ok(errors.length <= maxFailed, errors.join());
+    t.ok(errors.every((error) => error.includes('stored as step')));
   });
 
 t.test('incompatible code is rolled back although the leader changes twice', async (t) => {
@@ -174,10 +181,9 @@ t.test('incompatible code is rolled back although the leader changes twice', asy
   await fleet.elapse(5000);
   await fleet.begin('v2');
 
-  const countStrikes = () =>
-    fleet.service.probation?.tallies.find(({ isWoken }) => isWoken)?.strikes ?? 0;
-  for (const strikes of [1, 3]) {
-    await fleet.until(() => countStrikes() >= strikes);
+  const findTally = () => fleet.service.probation?.tallies.find(({ isWoken }) => isWoken);
+  for (const field of ['mismatchWaitsUntil', 'mismatchedIds'] as const) {
+    await fleet.until(() => findTally()?.[field] !== undefined);
     await fleet.failOver();
   }
 
@@ -185,27 +191,85 @@ t.test('incompatible code is rolled back although the leader changes twice', asy
   t.same(await fleet.finish(), []);
 });
 
-t.test('a good release passes although one workflow has a stepMismatch', async (t) => {
-  const begun = new Set<string>();
-  const order = (_: unknown, { taskId, sleep }: HandlerContext) => {
-    begun.add(taskId);
-    return sleep('pause', 8000);
-  };
+t.test(
+  'a good release is deployed with a warning if only one workflow has a stepMismatch',
+  async (t) => {
+    const begun = new Set<string>();
+    const order = (_: unknown, { taskId, sleep }: HandlerContext) => {
+      begun.add(taskId);
+      return sleep('pause', 8000);
+    };
 
-  let wakings = 0;
-  const withStray = async (input: unknown, context: HandlerContext) => {
-    const isStray = begun.has(context.taskId) && ++wakings === 1;
-    return isStray ? context.step('pause', works) : order(input, context);
-  };
+    let wakings = 0;
+    const withStray = async (input: unknown, context: HandlerContext) => {
+      const isStray = begun.has(context.taskId) && ++wakings === 1;
+      return isStray ? context.step('pause', works) : order(input, context);
+    };
 
-  const fleet = await openFleet(t, { v1: { order }, v2: { order: withStray } });
+    const fleet = await openFleet(t, { v1: { order }, v2: { order: withStray } });
+    fleet.addLoad(3, 'order');
+    await fleet.elapse(10_000);
+
+    t.equal(await fleet.rollOut('v2'), 'complete');
+    t.ok(wakings > 1);
+    t.equal(fleet.states['order'], 'inconclusive');
+    t.same(await fleet.finish(), []);
+  },
+);
+
+/** A short wait, a step and a long wait. v2 turns the step into a sleep. */
+function withChangedStep(isInBranch: (input: number) => boolean, afterStep: () => unknown = works) {
+  const toProgram = (isSleep: boolean) => ({
+    async order(input: number, { step, sleep }: HandlerContext) {
+      await sleep('short', 1000);
+      if (isInBranch(input)) await (isSleep ? sleep('check', 1) : step('check', works));
+      await sleep('long', 15_000);
+      await step('ship', afterStep);
+    },
+  });
+  return { v1: toProgram(false), v2: toProgram(true) };
+}
+
+for (const [situation, every, shipMs, replicas] of [
+  ['in every workflow', 1, 0, 2],
+  ['in a branch', 5, 0, 2],
+  ['before slow work', 1, 35_000, 2],
+  ['in a service with one replica', 1, 0, 1],
+] as const)
+  slow.test(`a step that becomes a sleep ${situation} is rolled back after a pass`, async (t) => {
+    const programs = withChangedStep(
+      (input) => input % every === 0,
+      () => fleet.sleep(shipMs),
+    );
+    const fleet: Fleet = await openFleet(t, programs, { service: { replicas }, slots: 100 });
+    fleet.addLoad(2, 'order');
+    await fleet.elapse(6000);
+    await fleet.begin('v2');
+    await fleet.until(() => fleet.states['order'] === 'passed');
+
+    t.equal(await fleet.untilRolledOut(), 'rolledBack');
+    const { rollout } = await fleet.cluster.get('shop.worker');
+    t.match(rollout.failure?.reason, /'check' is stored as step.*update\.probation: false$/);
+    const errors = await fleet.finish();
+    t.same(
+      errors.filter((error) => !error.includes('stored as sleep')),
+      [],
+      'only workflows of v2 fail',
+    );
+  });
+
+slow.test('workflows of an abandoned release neither fail nor delay a good release', async (t) => {
+  const { v1, v2 } = withChangedStep(() => true);
+  const fleet = await openFleet(t, { v1: v2, v2: v1, v3: v1 });
   fleet.addLoad(3, 'order');
-  await fleet.elapse(10_000);
+  await fleet.elapse(15_000);
+  await fleet.rollOut('v2', { update: { probation: false, minHealthyTime: 500 } });
 
-  t.equal(await fleet.rollOut('v2'), 'complete');
-  t.ok(wakings > 1);
+  const startedAt = fleet.nowMs;
+  t.equal(await fleet.rollOut('v3'), 'complete');
+  t.ok(fleet.nowMs - startedAt < 30_000, `after ${fleet.nowMs - startedAt} ms`);
+  t.ok(fleet.service.probation?.tallies.some(({ mismatchWaitsUntil }) => mismatchWaitsUntil === 0));
   t.equal(fleet.states['order'], 'passed');
-  t.same(await fleet.finish(), []);
 });
 
 t.test(

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 
-const MAX_WORDS = 800;
+const MAX_WORDS = 850;
 
 const read = (path: string): string =>
   readFileSync(join(import.meta.dirname, '../../../..', path), 'utf8');

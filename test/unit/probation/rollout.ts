@@ -340,6 +340,19 @@ export class Rollout {
     return this;
   }
 
+  /** Passes the woken tasks of the handler `mail`. */
+  passWoken(): this {
+    for (let i = 0; i < 3; i++) this.succeed(this.run(this.submitWoken(), 'new'));
+    return this;
+  }
+
+  /** Submits a task that wakes on the new version, has a `stepMismatch` there, and is pending again. */
+  mismatch(options: Options = {}): TaskId {
+    const id = this.submitWoken('old', options);
+    this.failOn('new', id, MISMATCH);
+    return id;
+  }
+
   write(id: TaskId, entry: Omit<Entry, 'seen'>): TaskId {
     const write = { seq: this.state.revision, entries: [{ ...entry, seen: 0 }], values: [] };
     this.#report(id, 'running', { write });

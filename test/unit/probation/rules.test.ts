@@ -235,10 +235,22 @@ t.test('rule 3: strikes in the warm-up do not count towards the six', async (t) 
   }
 });
 
-t.test('rule 3: a stepMismatch counts even in the warm-up', async (t) => {
-  const rollout = Rollout.begin();
+t.test('rule 3: a stepMismatch is no strike', async (t) => {
+  const rollout = Rollout.begin(NO_WARM_UP);
   times(6, () => rollout.strike(MISMATCH));
-  t.not(rollout.plan().failure, null);
+  t.same([rollout.tally.strikes, rollout.plan().failure], [0, null]);
+});
+
+t.test('rule 3: two tasks that only the old version can continue fail the rollout', async (t) => {
+  for (const rollout of [Rollout.begin(), Rollout.begin().passWoken()]) {
+    rollout.succeed(rollout.run(rollout.mismatch(), 'old'));
+    const second = rollout.run(rollout.mismatch(), 'old');
+    t.equal(rollout.plan().failure, null);
+
+    rollout.suspend(second);
+    t.match(rollout.plan().failure, /^an error in the handler mail.*user is undefined$/);
+    t.equal(rollout.mailState, 'failed');
+  }
 });
 
 t.test('rule 3: a woken task that began on the new version does not always count', async (t) => {

@@ -8,7 +8,7 @@ import {
 import type { HandlerProbationView as Handler } from '../../../src/protocol/schemas/probation.js';
 import t from '../../exact-tap.js';
 import { times } from '../cluster/refusals/story.js';
-import { ERROR, MISMATCH, NON_RETRYABLE, REPORT, Rollout } from './rollout.js';
+import { ERROR, NON_RETRYABLE, REPORT, Rollout } from './rollout.js';
 
 const describeMail = (rollout: Rollout, scope?: string[]) => rollout.describe(scope)?.handlers[0];
 
@@ -63,9 +63,11 @@ t.test('a handler whose new tasks have passed can still fail after a wait', asyn
   const rollout = Rollout.begin().pass();
   t.equal(rollout.mailState, 'passed');
 
+  rollout.failOn('new', rollout.submitWoken(), NON_RETRYABLE);
+  rollout.wait(30_000);
   times(6, () => {
     rollout.succeed(rollout.run(rollout.submitWoken(), 'old'));
-    rollout.wait(1000).failOn('new', rollout.submitWoken(), MISMATCH);
+    rollout.wait(1000).failOn('new', rollout.submitWoken(), NON_RETRYABLE);
   });
   t.match(describeMail(rollout.abort()), { state: 'failed', strikes: 6, error: ERROR });
 });

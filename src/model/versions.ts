@@ -77,6 +77,8 @@ export const findRelease = (number: number, { releases }: Versions): string | un
 export const RULES = {
   /** Probation counts a `stepMismatch` only if the task then continues on the old version. */
   confirmedMismatches: 10,
+  /** When a lost node returns, the waiting replacements of its instances are withdrawn. */
+  withdrawnReplacements: 10,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -5,14 +5,16 @@
 
 import type { Command, CommandOf, LocalAttempt, Outcome } from '../../model/command.js';
 import { parseBootId, parseWorkerId, session } from '../../model/ids.js';
+import { must } from '../../model/invariant.js';
 import type { Json } from '../../model/model.js';
 import { NODE_SPEC, type Node, type NodeSpec } from '../../model/node.js';
 import { addCrash } from '../../model/node-crashes.js';
 import { sortedKeys } from '../../model/options/types.js';
+import { hasRule } from '../../model/versions.js';
 import { toVolumeRef } from '../../model/volume.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
-import { survivesSilence } from '../queries/services.js';
+import { observeAll, survivesSilence } from '../queries/services.js';
 import { markNodeRemoved } from '../state/dirty-set.js';
 import { createNodeEntry } from '../state/entries.js';
 import { recountHandlers } from '../state/fit.js';
@@ -30,7 +32,7 @@ import { markChanged } from './node-changes.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { beginProbation } from './probation.js';
 import { type LossCause, loseTasks } from './quarantine.js';
-import { abandonAttempt } from './tasks.js';
+import { abandonAttempt, cancel } from './tasks.js';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
@@ -78,6 +80,8 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   applyDeclaredVolumes(context, node);
   addLabels(state.labels, node);
 
+  if (node.state === 'lost' && hasRule(state, 'withdrawnReplacements'))
+    withdrawReplacements(context, node);
   node.state = node.draining ? 'draining' : 'ready';
   // A restart may have repaired the worker.
   if (node.incarnation !== command.incarnation) removeRates(context, node);
@@ -88,6 +92,29 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   markChanged(context, node);
   context.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };
+}
+
+/**
+ * A lost node has returned with instances that still run. The scheduler could start their waiting
+ * replacements beside them before the service controller has looked again. So every instance of
+ * those services that could start on this node is withdrawn, and the next plan starts what is missing.
+ */
+function withdrawReplacements(context: ApplyContext, node: NodeEntry): void {
+  const { state, index } = context;
+  const serviceIds = [...node.assigned.values()].flatMap(({ options }) => options.serviceId ?? []);
+
+  for (const id of [...new Set(serviceIds)].sort()) {
+    // A new revision voids a plan that was made while the node was lost.
+    state.services.put({
+      ...must(state.services.byId.get(id), 'an instance has a service'),
+      revision: index,
+    });
+    const waiting = observeAll(state, id).filter(
+      (each) => each.state === 'pending' && (each.nodeId ?? node.id) === node.id,
+    );
+    for (const instanceId of waiting.map(({ instance }) => instance.id).sort())
+      cancel(context, instanceId, `node ${node.id} has returned`);
+  }
 }
 
 /** The join token limits the node's queues, and its labels override those of the worker. */

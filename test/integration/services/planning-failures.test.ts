@@ -4,6 +4,8 @@ import { findBeforeRollout } from '../../../src/cluster/queries/rollout-gates.js
 import { nodeId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import { getVersion } from '../../../src/model/service.js';
+import { OLDEST_VERSION } from '../../../src/model/versions.js';
+import { planService } from '../../../src/scheduler/services/reconcile.js';
 import t from '../../exact-tap.js';
 import {
   EXCLUSIVE,
@@ -212,6 +214,73 @@ t.test('if the node returns in time, its instance stays', async (t) => {
   cluster.join('n1');
   cluster.settle();
   t.equal(cluster.instances(), 'v1@n1');
+});
+
+/** The scheduler has its turn before the service controller. */
+function returnAndAssign(cluster: StateCluster): string {
+  cluster.join('n1');
+  cluster.assign();
+  cluster.settle();
+  return cluster.instances();
+}
+
+for (const [situation, fields, expected] of [
+  ['without a surge', STOPS_FIRST, 'v1@n1'],
+  ['with a surge', {}, 'v1@n1'],
+  ['of two replicas', replicas(2), 'v1@n1 v1@n1'],
+] as const)
+  t.test(`a replacement ${situation} does not start on the node that returns`, async (t) => {
+    const cluster = await serving([4], program('v1', fields));
+    cluster.holdsStops = true;
+    cluster.lose('n1');
+    t.match(cluster.instances(), /pending/);
+    t.equal(returnAndAssign(cluster), expected);
+  });
+
+t.test('an update that stops first still does so on the node that returns', async (t) => {
+  const cluster = await serving([4], program('v1', STOPS_FIRST));
+  cluster.holdsStops = true;
+  cluster.lose('n1');
+  await cluster.define(program('v2', STOPS_FIRST));
+  t.equal(returnAndAssign(cluster), 'v1@n1:stopping');
+
+  cluster.releaseStops();
+  t.equal(cluster.instances(), 'v2@n1');
+});
+
+t.test('a plan from the time when the node was lost starts no replacement', async (t) => {
+  const cluster = await serving([4], program('v1'));
+  const { session } = must(cluster.state.nodes.get(nodeId('n1')), 'the node exists');
+  cluster.accept({ type: 'loseNode', nodeId: nodeId('n1'), session, reason: 'silent' });
+  const { id, revision } = cluster.service();
+  const change = must(planService(cluster.context, cluster.service()), 'it replaces the instance');
+
+  cluster.join('n1');
+  t.equal(cluster.propose({ type: 'reconcileService', id, revision, change }).code, 'stale');
+});
+
+t.test('a replica that is still missing starts on the node that returns', async (t) => {
+  const cluster = await serving([4], program('v1'));
+  cluster.lose('n1');
+  cluster.scale(2);
+  t.equal(returnAndAssign(cluster), 'v1@n1 v1@n1');
+});
+
+t.test('a node that registers again without having been lost withdraws nothing', async (t) => {
+  const cluster = await serving([1], program('v1'));
+  cluster.scale(2);
+  cluster.join('n1');
+  t.match(cluster.instances(), /pending/);
+});
+
+t.test('at cluster version 9, the return of a node withdraws nothing', async (t) => {
+  const cluster = await serving([4], program('v1'));
+  cluster.state.version = OLDEST_VERSION;
+  cluster.lose('n1');
+  const { revision } = cluster.service();
+  cluster.join('n1');
+  t.match(cluster.instances(), /pending/);
+  t.equal(cluster.service().revision, revision);
 });
 
 t.test('of two lost instances, the one that has served is kept', async (t) => {

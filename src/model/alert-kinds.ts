@@ -39,6 +39,7 @@ export const ALERT_KINDS = {
   noLeader: { level: 'bad', subject: null, isSent: true, next: 'status' },
   bootstrapping: { level: 'warn', subject: null, isSent: false, next: 'managers' },
   managerSilent: { level: 'bad', subject: 'manager', isSent: true, next: 'managers' },
+  managerLinkBroken: { level: 'warn', subject: null, isSent: true, next: 'status' },
   noFailureTolerance: { level: 'warn', subject: 'manager', isSent: false, next: 'managers' },
   managerRepairing: { level: 'warn', subject: 'manager', isSent: false, next: 'managers' },
   lastWriteDamaged: { level: 'bad', subject: 'manager', isSent: true, next: 'status' },

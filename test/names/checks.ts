@@ -5,6 +5,8 @@ const GUARDS = [
   'src/client/pool.ts',
   'src/manager/peers',
   'src/manager/members',
+  'src/manager/replica/machine-monitor.ts',
+  'src/manager/replica/readiness.ts',
   'src/manager/bootstrap/discovery.ts',
   'src/manager/own-name.ts',
   'test/names',
@@ -19,7 +21,7 @@ export const listParts: ListParts = (size) => [
     members: [
       {
         name: 'random-faults',
-        what: 'A majority of real managers has a leader, although addresses change, names are slow, wrong or absent, and ports are blocked.',
+        what: 'A majority of real managers has a leader, although addresses change, names are slow, wrong or absent, and ports are blocked. A stop that was allowed never costs the cluster its leader.',
         guards: GUARDS,
         command: runProgram('names/main'),
         seeds: `1..${size(30, 60)}`,

@@ -75,7 +75,12 @@ export class Faults {
   async #causeSeveralFaults(): Promise<void> {
     if (this.#pick([true, false])) this.repair();
 
-    const general = [() => this.#block(), () => this.#restart(), () => this.#stop()];
+    const general = [
+      () => this.#block(),
+      () => this.#separateFollowers(),
+      () => this.#restart(),
+      () => this.#stop(),
+    ];
     const ofNames = [
       () => this.#spoilName(),
       () => this.#spoilName(),
@@ -128,6 +133,23 @@ export class Faults {
     for (const from of sources)
       for (const port of ports) this.#blocks.push({ from, to, port, verdict });
     this.#note(`${to.name} ${verdict}s ${ports} from ${sources.map(({ name }) => name)}`);
+  }
+
+  /** The leader still reaches every manager, so its own connections show nothing of this fault. */
+  async #separateFollowers(): Promise<void> {
+    const leader = await this.#cluster.findLeader();
+    const [a, b] = this.#pickTwo(this.#cluster.managers.filter((manager) => manager !== leader));
+    const verdict = this.#pick<Verdict>(['drop', 'reject']);
+    this.#blocks.push({ from: a, to: b, port: PEER_PORT, verdict });
+    this.#blocks.push({ from: b, to: a, port: PEER_PORT, verdict });
+    this.#note(`${a.name} and ${b.name} ${verdict} each other's connections`);
+  }
+
+  /** Chooses which manager an operator wants to stop, and how. That is usually the leader. */
+  chooseStop(leader: Machine | null): { manager: Machine; signal: NodeJS.Signals } {
+    const anyManager = this.#pick(this.#cluster.managers);
+    const manager = this.#pick([leader, leader, anyManager]) ?? anyManager;
+    return { manager, signal: this.#pick<NodeJS.Signals>(['SIGKILL', 'SIGTERM']) };
   }
 
   async #restart(): Promise<void> {
@@ -217,8 +239,7 @@ export class Faults {
     return items[Math.floor((this.#random.uint32() / 2 ** 32) * items.length)] as Item;
   }
 
-  #pickTwo(): [Machine, Machine] {
-    const { managers } = this.#cluster;
+  #pickTwo(managers = this.#cluster.managers): [Machine, Machine] {
     const first = this.#pick(managers);
     return [first, this.#pick(managers.filter((manager) => manager !== first))];
   }

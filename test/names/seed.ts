@@ -38,12 +38,46 @@ export async function runSeed(
     note(
       `round ${round} has passed, ${hasMajority(cluster, faults) ? 'with' : 'without'} a majority`,
     );
+    await stopIfAllowed(cluster, faults, load, note);
   }
 
   faults.repair();
   await faults.apply();
   await until(() => findBrokenPromise(cluster, faults, load), SETTLE_MS);
   note(`all ${await load.finish()} acknowledged tasks have succeeded`);
+}
+
+/** Stops a manager if `ok-to-stop` allows that, requires a leader, and starts the manager again. */
+async function stopIfAllowed(
+  cluster: Cluster,
+  faults: Faults,
+  load: Load,
+  note: (text: string) => void,
+): Promise<void> {
+  const leader = await cluster.findLeader();
+  // The choice is made even without a leader, so that a seed always repeats its later faults.
+  const { manager, signal } = faults.chooseStop(leader);
+  if (leader === null) return;
+
+  const ask = async (): Promise<string | null> => {
+    const result = await cluster.call(leader, 'okToStopManager', { params: { id: manager.name } });
+    const isAllowed = result.kind === 'ok' && result.response.ok;
+    return isAllowed ? null : `${manager.name} may not stop: ${JSON.stringify(result)}`;
+  };
+  const remaining = cluster.managers.filter(
+    (other) => other !== manager && areConnected([leader, other], faults),
+  );
+  const isClearlySafe = hasMajority(cluster, faults, remaining);
+  const refusal = await (isClearlySafe ? until(ask, SETTLE_MS).then(() => null) : ask());
+  note(refusal ?? `${manager.name} may stop, and gets ${signal} while ${leader.name} leads`);
+  if (refusal !== null) return;
+
+  await cluster.stop(manager, signal);
+  await until(async () => {
+    const next = await cluster.findLeader();
+    return next === null ? `no manager leads without ${manager.name}` : load.submit(next);
+  }, SETTLE_MS);
+  await faults.apply();
 }
 
 async function findBrokenPromise(
@@ -68,12 +102,14 @@ async function findBrokenPromise(
   return refusal === undefined ? null : `${leader.name} leads, but ${refusal}`;
 }
 
-/** Whether there is a majority in which every manager can reach the peer port of every other. */
-function hasMajority({ managers }: Cluster, faults: Faults): boolean {
-  const isConnected = (group: readonly Machine[]): boolean =>
-    group.every((from) => group.every((to) => faults.canReach(from, to, PEER_PORT)));
-  return listSubsets(managers).some(
-    (group) => group.length > managers.length / 2 && isConnected(group),
+/** Whether every manager of the group can reach the peer port of every other. */
+const areConnected = (group: readonly Machine[], faults: Faults): boolean =>
+  group.every((from) => group.every((to) => faults.canReach(from, to, PEER_PORT)));
+
+/** Whether some of the candidates are connected, and form a majority of the cluster. */
+function hasMajority({ managers }: Cluster, faults: Faults, candidates = managers): boolean {
+  return listSubsets(candidates).some(
+    (group) => group.length > managers.length / 2 && areConnected(group, faults),
   );
 }
 

@@ -45,6 +45,27 @@ export const STORIES: Record<string, (directory: string) => Promise<void>> = {
     assert.equal(cluster.readLog(m3).split(refused).length - 1, 1, 'a warning is not repeated');
   },
 
+  /** A firewall separates the two followers, which both reach the leader. */
+  async 'separated-followers'(directory) {
+    const cluster = await Cluster.found(USUAL, directory);
+    const leader = (await cluster.findLeader()) as Machine;
+    const [a, b] = cluster.managers.filter((manager) => manager !== leader) as Trio;
+    a.setFirewall([{ from: b, port: PEER_PORT, verdict: 'drop' }]);
+    b.setFirewall([{ from: a, port: PEER_PORT, verdict: 'drop' }]);
+
+    const cause = 'the connection is broken between';
+    await untilInStatus(cluster, ['failure tolerance 0', cause]);
+    for (const command of ['ok-to-stop', 'remove', 'demote']) {
+      const { code, output } = await cluster.quorate('managers', command, leader.name);
+      assert.ok(code !== 0 && output.includes(cause), output);
+    }
+    await requireStoppable(cluster, a);
+
+    for (const manager of [a, b]) manager.setFirewall([]);
+    await requireStoppable(cluster, leader);
+    await untilInStatus(cluster, ['failure tolerance 1']);
+  },
+
   /** Each manager is given by its name, which its own hosts file maps to 127.0.1.1. */
   async debian(directory) {
     const cluster = await Cluster.found({ ...USUAL, style: 'debian' }, directory);
@@ -138,6 +159,11 @@ const untilLogged = (cluster: Cluster, manager: Machine, parts: readonly string[
 
 const untilInStatus = (cluster: Cluster, parts: readonly string[]) =>
   until(async () => findMissing((await cluster.quorate('status')).output, parts), 30_000);
+
+async function requireStoppable(cluster: Cluster, { name }: Machine): Promise<void> {
+  const { code, output } = await cluster.quorate('managers', 'ok-to-stop', name, '--wait', '30s');
+  assert.equal(code, 0, output);
+}
 
 async function restartLeader(cluster: Cluster): Promise<void> {
   await until(async () => {

@@ -318,7 +318,9 @@ export class SimTransport implements PeerTransport {
       // A real link sends this when it reconnects after a partition. Simulated links never
       // reconnect.
       target.#identity.boots.learn(this.#identity.boots.seen);
-      if (target.events !== null) deliver(target.events, text);
+      if (target.events === null) return;
+      target.#heardMs.set(this.#id, network.scheduler.nowMs);
+      deliver(target.events, text);
     });
   }
 

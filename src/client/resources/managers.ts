@@ -78,8 +78,8 @@ export class ManagersApi {
   }
 
   /**
-   * Whether the cluster keeps its quorum if this manager stops now. If `ok` is false, `code` and
-   * `reason` say why.
+   * Whether the cluster keeps its quorum, and has a leader, if this manager stops now. If `ok` is
+   * false, `code` and `reason` say why.
    *
    * @throws QuorateError managerNotFound.
    */

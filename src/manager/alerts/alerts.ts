@@ -19,6 +19,7 @@ import {
   computeControllerAlerts,
   computeDivergenceAlerts,
   computeFlagAlerts,
+  computeLinkAlerts,
   computeQuorumAlerts,
   computeSilentManagerAlerts,
   computeToleranceAlerts,
@@ -147,6 +148,7 @@ function computeOperatorAlerts(sources: AlertSources, maxNamed?: number): Alert[
   const { leadership } = sources.replica;
   if (leadership === null) return [];
   return [
+    ...computeLinkAlerts(leadership, sources.replica),
     ...computeToleranceAlerts(sources.replica),
     ...computeControllerAlerts(leadership),
     ...computeSilentNodeAlerts(leadership),

@@ -1,13 +1,18 @@
 /** The alerts about the managers themselves: their quorum, flags, states and clocks. */
 
-import { NO_SERVER } from '../../../raft/ids.js';
+import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
+import { majority } from '../../../raft/quorum.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { describeSkew } from '../leadership/controllers/clocks.js';
 import type { Leadership } from '../leadership/leadership.js';
+import { formatBrokenLinks } from '../members/links.js';
 import type { Replica } from '../replica/replica.js';
 import { findDifferences } from '../shared/cluster-flags.js';
 import { getFailureTolerance } from '../summaries/failure-tolerance.js';
 import type { AlertSources } from './sources.js';
+
+/** A manager that has restarted or stalled needs a moment before it reports all its links again. */
+const MIN_BROKEN_LINK_MS = 5000;
 
 export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources): Iterable<Alert> {
   const { leader, commit } = replica.status();
@@ -69,24 +74,40 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   return [...byName.values()];
 }
 
+/** The broken links between other managers. `managerSilent` covers the leader's own links. */
+export function computeLinkAlerts({ host }: Leadership, replica: Replica): Alert[] {
+  const { config, members, membership, monitor } = replica;
+  const isRunningFollower = (id: ServerId): boolean =>
+    id !== config.serverId && membership.health.connectedMs(id) >= MIN_BROKEN_LINK_MS;
+  const links = monitor.brokenLinks
+    .filter(({ since }) => host.clock.nowMs() - since >= MIN_BROKEN_LINK_MS)
+    .map(({ link }) => link)
+    .filter((link) => link.every(isRunningFollower));
+  if (links.length === 0) return [];
+
+  const text = `The cluster may be unable to elect its next leader, because ${formatBrokenLinks(members.book, links)}. Check the network and the firewall between their peer ports.`;
+  return [createAlert('managerLinkBroken', null, text)];
+}
+
 /**
- * Warns if the next failure will stop the cluster, unless `managerSilent` already says so. Whoever
- * runs a single manager needs no warning.
+ * Warns if the next failure will stop the cluster, unless `managerSilent` or `managerLinkBroken`
+ * is the alert for the cause. Whoever runs a single manager needs no warning.
  */
 export function computeToleranceAlerts(replica: Replica): Alert[] {
   const tolerance = getFailureTolerance(replica);
   const isBootstrapping = replica.members.book.minVoters > 0;
   if (tolerance === null || isBootstrapping) return [];
 
-  const { count, voterCount, unhealthy } = tolerance;
-  if (count > 0 || voterCount === 1) return [];
+  const { voterCount, unhealthy } = tolerance;
+  const healthyCount = voterCount - unhealthy.length;
+  if (healthyCount > majority(voterCount) || voterCount === 1) return [];
   if (computeSilentManagerAlerts(replica).length > 0) return [];
 
   const advice =
     unhealthy.length === 0
       ? 'Run three or five voting managers'
       : `Bring back or replace ${unhealthy.join(' and ')}`;
-  const text = `${voterCount - unhealthy.length} of ${voterCount} voting managers are healthy, so the next failure of a manager will stop the cluster. ${advice}.`;
+  const text = `${healthyCount} of ${voterCount} voting managers are healthy, so the next failure of a manager will stop the cluster. ${advice}.`;
   // With a subject, the steps of a rolling restart do not add up to one long alert.
   return [createAlert('noFailureTolerance', unhealthy[0] ?? null, text)];
 }

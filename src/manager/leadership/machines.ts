@@ -54,6 +54,13 @@ export class Machines {
     return this.#reports.get(server)?.status.readyIndex ?? 0;
   }
 
+  /** False if the last report of either manager says that it has no contact with the other. */
+  areLinked(a: ServerId, b: ServerId): boolean {
+    const misses = (from: ServerId, to: ServerId): boolean =>
+      this.#reports.get(from)?.status.missingLinks?.includes(to) === true;
+    return !misses(a, b) && !misses(b, a);
+  }
+
   /** The last report of a manager, or null if it counts as down. */
   getStatus(server: ServerId, nowMs: MonotonicTime): MachineStatus | null {
     const report = this.#reports.get(server);

@@ -19,6 +19,7 @@ import {
   type ManagerEntry,
   parseAddressBook,
 } from './address-book.js';
+import { type Connectivity, canHaveLeader, formatBrokenLinks, listBrokenLinks } from './links.js';
 import type { Addresses } from './members.js';
 import { MAX_VOTERS, type Reachability, toTarget } from './reconcile.js';
 
@@ -35,7 +36,7 @@ export interface PeerHealth extends Reachability {
   connectedMs(server: ServerId): number;
 }
 
-export interface ProbedHealth extends PeerHealth {
+export interface ProbedHealth extends PeerHealth, Connectivity {
   /**
    * Whether the server can vote, and has just synced and applied a new entry
    * (replica/readiness.ts).
@@ -328,7 +329,28 @@ function formatLagging(
     .join('');
 }
 
-/** Rejects if too few voters have caught up. `voters` are those that remain without `name`. */
+/** `prefix` says what is refused. `voters` are the remaining voters that have caught up. */
+function checkElection(
+  prefix: string,
+  book: AddressBook,
+  voters: readonly ServerId[],
+  needed: number,
+  health: ProbedHealth,
+): MembershipRejection | null {
+  if (canHaveLeader(voters, needed, health)) return null;
+
+  const links = formatBrokenLinks(book, listBrokenLinks(voters, health));
+  return rejected(
+    'quorumAtRisk',
+    `${prefix}: the other voters could not elect a leader, because ${links}. Check the network and the firewall between their peer ports`,
+    TEMPORARY,
+  );
+}
+
+/**
+ * Rejects if too few voters have caught up and reach each other. `voters` are those that remain
+ * without `name`.
+ */
 function checkQuorum(
   name: string,
   verb: string,
@@ -348,14 +370,14 @@ function checkQuorum(
     return rejected('quorumAtRisk', `${prefix}: it is the only voter. ${advice}`);
   }
 
-  const caughtUp = voters.filter((id) => health.isCaughtUp(id)).length;
+  const caughtUp = voters.filter((id) => health.isCaughtUp(id));
   const needed = majority(voters.length);
-  if (caughtUp < needed)
+  if (caughtUp.length < needed)
     return rejected(
       'quorumAtRisk',
-      `${prefix}: of the ${voters.length} remaining voters ${caughtUp} can be reached and have caught up, but ${needed} are needed${formatLagging(book, voters, health)}. Start or replace the others first`,
+      `${prefix}: of the ${voters.length} remaining voters ${caughtUp.length} can be reached and have caught up, but ${needed} are needed${formatLagging(book, voters, health)}. Start or replace the others first`,
     );
-  return null;
+  return checkElection(prefix, book, caughtUp, needed, health);
 }
 
 /** Returns why stopping this manager would halt the cluster, or null if it is safe. */
@@ -389,7 +411,7 @@ export function checkOkToStop(
       `without ${name} only ${remaining.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed${formatLagging(book, others, health)}`,
       TEMPORARY,
     );
-  return null;
+  return checkElection(`${name} must not stop`, book, remaining, needed, health);
 }
 
 /** The address book of a new cluster, with ids reserved for the expected managers. */

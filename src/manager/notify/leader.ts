@@ -280,7 +280,8 @@ function isHidden(
 ): boolean {
   const { code, subject } = alert;
   if (code === 'taskUnschedulable') return keysAndCodes.has('noNodeReady');
-  if (code === 'noFailureTolerance') return keysAndCodes.has('managerSilent');
+  if (code === 'noFailureTolerance' || code === 'managerLinkBroken')
+    return keysAndCodes.has('managerSilent');
 
   const kind = ALERT_KINDS[code].subject;
   // A silent manager reports nothing about itself. Failing backups are a problem of the whole

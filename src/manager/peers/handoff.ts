@@ -2,7 +2,7 @@
  * Encodes and decodes what managers tell each other outside of the log, as JSON. The types are
  * described in transport.ts. An optional field that is invalid is left out.
  */
-import type { Term } from '../../../raft/ids.js';
+import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
 import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { ClusterFlags } from '../shared/cluster-flags.js';
@@ -66,6 +66,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const optional = {
     ...(raw.isBackupFailing === true ? { isBackupFailing: true } : null),
     ...(isCount(raw.proxySilentMs) ? { proxySilentMs: raw.proxySilentMs } : null),
+    ...(isServerList(raw.missingLinks) ? { missingLinks: raw.missingLinks } : null),
     ...(isFlags(raw.flags) ? { flags: raw.flags } : null),
     ...(isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null),
     ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),
@@ -97,6 +98,9 @@ function parseDiskSpace(raw: Partial<DiskSpace>): DiskSpace | null {
     ...(isCount(snapshotBytes) && { snapshotBytes }),
   };
 }
+
+const isServerList = (value: unknown): value is ServerId[] =>
+  Array.isArray(value) && value.every(isCount);
 
 const isFlags = (value: unknown): value is ClusterFlags =>
   typeof value === 'object' && value !== null && Object.values(value).every(isCount);

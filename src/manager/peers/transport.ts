@@ -75,6 +75,8 @@ export interface MachineStatus {
    * since the sender started.
    */
   readonly proxySilentMs?: number;
+  /** The managers with which the sender has no contact. Absent if there are none, and in 0.12.0. */
+  readonly missingLinks?: readonly ServerId[];
 }
 
 /** Events from other managers. Never called from within `send`. */

@@ -4,7 +4,8 @@ import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { Machines, REPORT_TTL_MS } from '../leadership/machines.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
-import type { DigestReport, MachineStatus } from '../peers/transport.js';
+import { type Connectivity, type Link, listBrokenLinks } from '../members/links.js';
+import type { DigestReport, MachineStatus, PeerTransport } from '../peers/transport.js';
 import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
 import {
   type DiskLevel,
@@ -21,6 +22,7 @@ export interface MachineMonitorOptions {
   readonly self: ServerId;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly transport: Pick<PeerTransport, 'silentMs' | 'connectedMs'>;
   /** The free space of the data directory's disk; null if it is not known. */
   readonly disk: () => DiskSpace | null;
   readonly heapCapacityBytes?: number | undefined;
@@ -38,7 +40,8 @@ export interface MachineMonitorOptions {
 }
 
 /**
- * Exchanges clock readings, flags and free disk space with the other managers, and compares them.
+ * Exchanges clock readings, flags, free disk space and missing links with the other managers, and
+ * compares them.
  */
 export class MachineMonitor {
   /** The latest status of each manager, including this manager. */
@@ -55,6 +58,8 @@ export class MachineMonitor {
   capacityBytes = Number.POSITIVE_INFINITY;
   /** Whether the last automatic backup of this manager has failed. Set by the backup schedule. */
   isBackupFailing = false;
+  /** The broken links between running managers, each with the time at which it was first seen. */
+  brokenLinks: readonly { readonly link: Link; readonly since: MonotonicTime }[] = [];
   readonly #options: MachineMonitorOptions;
   #nextBroadcastAt: MonotonicTime = 0;
   #firstTickAt: MonotonicTime | null = null;
@@ -73,6 +78,7 @@ export class MachineMonitor {
     const status = this.#measure(nowMs);
     broadcast(status);
     this.machines.record(self, status, nowMs);
+    this.#updateBrokenLinks(nowMs);
 
     const voters = this.#options.voters();
     this.#compareClock(this.machines.clocks.date(voters, nowMs), status.wallMs);
@@ -90,17 +96,47 @@ export class MachineMonitor {
   #measure(nowMs: MonotonicTime): MachineStatus {
     const { clock, heapCapacityBytes } = this.#options;
     const proxySilentMs = this.proxyPolls.getSilentMs(nowMs);
+    const missingLinks = this.#listMissingLinks(nowMs);
     return {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
       flags: this.#options.flags,
       ...(this.isBackupFailing && { isBackupFailing: true }),
       ...(proxySilentMs !== null && { proxySilentMs }),
+      ...(missingLinks.length > 0 && { missingLinks }),
       readyIndex: this.#options.readyIndex(),
       snapshotTooLarge: this.#options.snapshotTooLarge(),
       verification: this.#options.verification(),
       ...(heapCapacityBytes !== undefined && { heapCapacityBytes }),
     };
+  }
+
+  /**
+   * Each direction of a link has a connection of its own. The transport knows only the outgoing
+   * connection, but a manager whose reports do not arrive has lost the other connection.
+   */
+  #listMissingLinks(nowMs: MonotonicTime): ServerId[] {
+    const { self, managers, transport } = this.#options;
+    const isMissing = (id: ServerId): boolean => {
+      const hasHadTimeToReport = transport.connectedMs(id) > REPORT_TTL_MS;
+      const isUnheard = hasHadTimeToReport && this.machines.getStatus(id, nowMs) === null;
+      return transport.silentMs(id) > 0 || isUnheard;
+    };
+    return managers().flatMap(({ id }) => (id !== self && isMissing(id) ? id : []));
+  }
+
+  #updateBrokenLinks(nowMs: MonotonicTime): void {
+    const ids = this.#options.managers().map(({ id }) => id);
+    const running = ids.filter((id) => this.machines.getStatus(id, nowMs) !== null);
+    this.brokenLinks = listBrokenLinks(running, this.machines).map(([a, b]) => {
+      const known = this.brokenLinks.find(({ link }) => link[0] === a && link[1] === b);
+      return known ?? { link: [a, b], since: nowMs };
+    });
+  }
+
+  /** Only the leader may use this. */
+  get connectivity(): Connectivity {
+    return { leader: this.#options.self, areLinked: (a, b) => this.machines.areLinked(a, b) };
   }
 
   /** The flags of all members. */

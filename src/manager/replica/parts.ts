@@ -159,6 +159,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     self: config.serverId,
     clock,
     logger,
+    transport,
     disk: options.disk ?? (() => null),
     heapCapacityBytes: config.heapCapacityBytes,
     flags: getClusterFlags(config),

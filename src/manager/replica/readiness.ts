@@ -1,5 +1,6 @@
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../shared/clock.js';
+import { listBrokenLinks } from '../members/links.js';
 import type { ProbedHealth } from '../members/requests.js';
 import { getDiskLevel, isAtLeast } from '../shared/disk-space.js';
 import { formatDivergence } from './errors.js';
@@ -109,14 +110,18 @@ export async function probeVoters(
   const { lastIndex, term } = replica.status();
   const probed = {
     ...health,
+    ...replica.monitor.connectivity,
     isCaughtUp: (server: ServerId) =>
       health.isReachable(server) && replica.getReadyIndex(server) > lastIndex,
   };
 
-  const mayStillCatchUp = (id: ServerId): boolean =>
-    !probed.isCaughtUp(id) && health.isReachable(id);
-  const isSettled = (): boolean =>
-    suffices(probed) || !replica.status().configuration.voters.some(mayStillCatchUp);
+  const mayStillImprove = (): boolean => {
+    const reachable = replica.status().configuration.voters.filter(health.isReachable);
+    // After a manager has restarted, the others need a moment to connect to it, and to report that.
+    const mayStillConnect = listBrokenLinks(reachable, probed).length > 0;
+    return mayStillConnect || !reachable.every(probed.isCaughtUp);
+  };
+  const isSettled = (): boolean => suffices(probed) || !mayStillImprove();
 
   if (!suffices(probed)) replica.appendEmptyEntry();
   const deadline = clock.nowMs() + PROBE_TIMEOUT_MS;

@@ -1,5 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
+import { type Connectivity, canHaveLeader } from '../members/links.js';
 import type { Replica } from '../replica/replica.js';
 
 /** A manager whose disk hangs or is full still answers heartbeats, but falls behind the log. */
@@ -19,6 +20,7 @@ export function getFailureTolerance(replica: Replica): FailureTolerance | null {
   if (leadership === null) return null;
 
   const { host } = leadership;
+  const { connectivity } = replica.monitor;
   const { configuration, progress } = replica.status();
   const lagsMs = new Map(membership.lag.read(host.clock.nowMs()));
   const isHealthy = (id: ServerId): boolean => {
@@ -27,7 +29,7 @@ export function getFailureTolerance(replica: Replica): FailureTolerance | null {
     return membership.health.isReachable(id) && !isInactive && !isBehind;
   };
   const countSpare = (ids: readonly ServerId[]): number =>
-    Math.max(0, ids.filter(isHealthy).length - majority(ids.length));
+    Math.max(0, countFatalFailures(ids.filter(isHealthy), majority(ids.length), connectivity) - 1);
 
   const { voters, outgoing } = configuration;
   return {
@@ -36,4 +38,16 @@ export function getFailureTolerance(replica: Replica): FailureTolerance | null {
     voterCount: voters.length,
     unhealthy: voters.filter((id) => !isHealthy(id)).map((id) => host.nameOf(id)),
   };
+}
+
+/** The smallest number of these voters whose failure can leave the rest without a leader. */
+function countFatalFailures(
+  voters: readonly ServerId[],
+  needed: number,
+  connectivity: Connectivity,
+): number {
+  if (!canHaveLeader(voters, needed, connectivity)) return 0;
+
+  const remainders = voters.map((_, failed) => voters.toSpliced(failed, 1));
+  return 1 + Math.min(...remainders.map((rest) => countFatalFailures(rest, needed, connectivity)));
 }

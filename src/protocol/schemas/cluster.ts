@@ -83,7 +83,7 @@ export const ClusterViewSchema = Type.Object({
   failureTolerance: Type.Optional(
     Type.Integer({
       description:
-        'How many more managers may fail before the cluster stops. Only the leader reports this number',
+        'How many more managers may fail before the cluster stops, whichever managers those are. A broken link between two followers can lower the number. Only the leader reports this number',
     }),
   ),
   tasks: Type.Object({

@@ -76,6 +76,11 @@ export interface VirtualClusterOptions {
   readonly send?: (id: number) => Send;
   /** Plays the uploader of the cluster's backups. Without it, `createBackup` is refused. */
   readonly storeBackups?: HandlersOptions['storeBackups'];
+  /**
+   * Lets each transport notice at once that a link is cut, or that its other end is down. Otherwise
+   * all managers seem to be connected, and only Raft notices their silence.
+   */
+  readonly noticesCuts?: boolean;
   readonly seed?: number;
   /** The rate of each manager's monotonic clock. 1 is correct. */
   readonly clockRates?: Readonly<Record<number, number>>;
@@ -209,6 +214,7 @@ export class VirtualCluster {
     };
 
     const transport = new Link(this.network, process, `m${manager.id}`, trace);
+    transport.noticesCuts = this.#options.noticesCuts === true;
     const logger: Logger = {
       log: (level, message, fields) => {
         this.logged.push({ id: manager.id, level, message, fields });
@@ -498,6 +504,9 @@ const LATENCY_MS = 0.5;
  * millisecond later.
  */
 class Link implements PeerTransport {
+  noticesCuts = false;
+  /** When this transport first found the current process of each server reachable. */
+  readonly #connections = new Map<ServerId, { readonly to: Link; readonly since: number }>();
   readonly #network: Network;
   readonly #process: Process;
   readonly #name: string;
@@ -535,12 +544,22 @@ class Link implements PeerTransport {
     this.#events?.receiving(server);
   }
 
-  silentMs(): number {
-    return 0;
+  silentMs(server: ServerId): number {
+    return this.noticesCuts && this.#findReachable(server) === null ? 1 : 0;
   }
 
-  connectedMs(): number {
-    return 0;
+  connectedMs(server: ServerId): number {
+    const to = this.noticesCuts ? this.#findReachable(server) : null;
+    if (to === null) {
+      this.#connections.delete(server);
+      return 0;
+    }
+
+    const nowMs = this.#process.clock.nowMs();
+    const known = this.#connections.get(server);
+    const connection = known?.to === to ? known : { to, since: nowMs };
+    this.#connections.set(server, connection);
+    return nowMs - connection.since;
   }
 
   /** Returns the transport of another manager, or null if that manager is down or cut off. */

@@ -97,6 +97,8 @@ const health = ({
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
   silentMs: (server) => (away.includes(server) ? silentMs : 0),
   connectedMs: (server) => (away.includes(server) ? 0 : 90_000),
+  leader: serverId(1),
+  areLinked: () => true,
 });
 
 const targetOf = (decision: MembershipDecision): TargetMembership => {

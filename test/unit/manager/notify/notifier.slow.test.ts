@@ -320,6 +320,19 @@ t.test('a silent manager does not resolve a lack of failure tolerance', async (t
   t.match(cluster.to('ops')[0]?.body, /No further manager may fail/);
 });
 
+t.test('a broken link is announced, and is not resolved when one of its ends dies', async (t) => {
+  const cluster = await NotifyingCluster.open(3, {}, { noticesCuts: true });
+  const [a, b] = cluster.sim.followers as [VirtualManager, VirtualManager];
+
+  cluster.sim.network.cutBoth(a.config.name, b.config.name);
+  await cluster.elapse(100);
+  t.same(cluster.headings(), [['WARNING: managerLinkBroken']]);
+
+  cluster.sim.crash(b);
+  await cluster.elapse(420);
+  t.same(cluster.headings().slice(1), [[`PROBLEM: managerSilent ${b.config.name}`]]);
+});
+
 t.test('a lack of failure tolerance that names another manager stays open too', async (t) => {
   const cluster = await NotifyingCluster.open(5);
   const { sim } = cluster;

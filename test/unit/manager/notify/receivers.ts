@@ -32,11 +32,16 @@ export class NotifyingCluster {
   everyMinute: (minute: number) => Promise<unknown> = async () => {};
   #minute = 0;
 
-  static async open(managers = 1, timing: Partial<Timing> = {}): Promise<NotifyingCluster> {
+  static async open(
+    managers = 1,
+    timing: Partial<Timing> = {},
+    { noticesCuts = false } = {},
+  ): Promise<NotifyingCluster> {
     const cluster = new NotifyingCluster();
     const sim = await VirtualCluster.open({
       managers,
       timing,
+      noticesCuts,
       writeMs: (id) => (cluster.hungDisks.has(id) ? 3_600_000 : 1),
       send: (manager) => (target, request, signal) =>
         cluster.#receive(manager, target.url, request.body, signal),

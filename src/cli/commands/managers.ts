@@ -132,7 +132,7 @@ const remove = (): Command =>
 const promote = (): Command =>
   createManagerCommand(
     'promote',
-    'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
+    'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes. The command is refused while the learner cannot be reached. To withdraw an unfinished promotion, demote the manager.',
     async (client, name) => {
       const view = await client.managers.promote(name);
       await waitForRole(client, name, ['follower', 'leader']);

@@ -39,9 +39,10 @@ export class ManagersApi {
    *
    * The leader promotes the learner once the learner has caught up, so the returned role can still
    * be `learner`. Before you stop another manager, wait until `list` shows the role `follower`.
+   * The promotion survives a restart of the learner or the leader, and `demote` withdraws it.
    *
-   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress; invalidRequest
-   * if there would be too many voters.
+   * @throws QuorateError managerNotFound, membershipChangeInProgress; quorumAtRisk if the leader
+   * cannot reach the learner; invalidRequest if there would be too many voters.
    */
   promote(name: string): Promise<ManagerView> {
     return this.#caller.request('promoteManager', { params: { id: name } });

@@ -28,6 +28,8 @@ export interface ManagerEntry {
   readonly labels: { readonly [label: string]: string };
   /** False if an operator wants this manager to stay a learner. */
   readonly votes: boolean;
+  /** Set if an operator has promoted this manager, which then votes even among an even number. */
+  readonly isPromoted?: boolean;
   /** Identifies its disk in repeated join requests. Empty until the manager has joined. */
   readonly key: string;
   /** The server whose name and vote this manager takes over, until that is removed; otherwise 0. */
@@ -55,6 +57,14 @@ export const encodeAddressBook = (book: AddressBook): string =>
   JSON.stringify({ ...book, managers: [...book.managers].sort((a, b) => a.id - b.id) });
 
 export const hasJoined = ({ key }: ManagerEntry): boolean => key !== '';
+
+/** The learners that an operator has promoted, and that neither vote yet nor are being replaced. */
+export const listPromoted = ({ managers }: AddressBook, voters: readonly ServerId[]): ServerId[] =>
+  managers
+    // A leader of 0.12.0 does not clear `isPromoted` when it demotes a manager.
+    .filter(({ id, votes, isPromoted }) => votes && isPromoted === true && !voters.includes(id))
+    .map(({ id }) => id)
+    .filter((id) => !managers.some(({ replaces }) => replaces === id));
 
 /** Whether this disk is still taking over from an older disk of the same manager. */
 export const isReplacement = ({ replaces }: ManagerEntry): boolean => replaces !== 0;

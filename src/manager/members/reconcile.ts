@@ -5,6 +5,7 @@ import {
   encodeAddressBook,
   hasJoined,
   isReplacement,
+  listPromoted,
   parseAddressBook,
 } from './address-book.js';
 
@@ -23,7 +24,9 @@ export interface Reachability {
  * (raft/change.ts).
  *
  * 1. A disk that takes over a name also takes over the vote of the disk before it.
- * 2. The number of voters stays odd: the second manager is a learner until there is a third.
+ * 2. A learner that an operator has promoted becomes a voter. If the learner goes down before it
+ *    has caught up, the change is withdrawn, so that it blocks nothing, and resumes on its return.
+ * 3. Otherwise the number of voters stays odd: the second manager is a learner until there is a third.
  */
 export function reconcile(
   configuration: Configuration,
@@ -35,7 +38,7 @@ export function reconcile(
   if (book.managers.length === 0) return null;
 
   const keptVoters = withReplacements(configuration, book, reachability);
-  const voters = withNewVoters(book, keptVoters, reachability);
+  const voters = withNewVoters(book, withPromoted(book, keptVoters, reachability), reachability);
   const managers = withoutReplaced(configuration, book);
   // A new cluster accepts no writes until it has `minVoters` voters. Then that limit is cleared.
   const minVoters = configuration.voters.length >= book.minVoters ? 0 : book.minVoters;
@@ -55,6 +58,15 @@ function withReplacements(
     );
     return replacement?.id ?? voter;
   });
+}
+
+function withPromoted(
+  book: AddressBook,
+  voters: readonly ServerId[],
+  reachability: Reachability,
+): ServerId[] {
+  const promoted = listPromoted(book, voters).filter((id) => reachability.isReachable(id));
+  return [...voters, ...promoted.slice(0, Math.max(0, MAX_VOTERS - voters.length))];
 }
 
 /** Adds as many learners to the voters as possible, while making the number of voters odd. */

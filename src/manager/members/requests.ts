@@ -16,6 +16,7 @@ import {
   findManagerByName,
   hasJoined,
   isReplacement,
+  listPromoted,
   type ManagerEntry,
   parseAddressBook,
 } from './address-book.js';
@@ -232,16 +233,24 @@ export const setVotes =
     const entry = findManagerByName(book, name);
     if (entry === null) return notFound(name, book);
     const isVoter = configuration.voters.includes(entry.id);
-    if (entry.votes === votes && isVoter === votes) return { code: 'done', manager: entry };
+    const promoted = listPromoted(book, configuration.voters);
+    const willVote = isVoter || promoted.includes(entry.id);
+    if (entry.votes === votes && willVote === votes) return { code: 'done', manager: entry };
 
-    const manager = { ...entry, votes };
+    const manager = { ...entry, votes, isPromoted: votes };
     const managers = book.managers.map((other) => (other === entry ? manager : other));
     const others = configuration.voters.filter((id) => id !== entry.id);
 
-    if (votes && !isVoter && configuration.voters.length >= MAX_VOTERS)
+    if (votes && !isVoter && configuration.voters.length + promoted.length >= MAX_VOTERS)
       return rejected(
         'invalidRequest',
-        `there are ${MAX_VOTERS} voters already: demote one first (quorate managers demote NAME)`,
+        `there are ${MAX_VOTERS} voters already, counting unfinished promotions: demote one first (quorate managers demote NAME)`,
+      );
+    if (votes && !isVoter && !health.isReachable(entry.id))
+      return rejected(
+        'quorumAtRisk',
+        `${name} cannot be promoted, because the leader cannot reach it: start it, or check its network`,
+        TEMPORARY,
       );
     if (!votes && isVoter) {
       const rejection = checkQuorum(name, 'be demoted', book, others, health);

@@ -163,6 +163,25 @@ t.test(
   },
 );
 
+t.test('a promotion never adds a sixth voter, or a disk that is being replaced', async (t) => {
+  const promoted = entry(6, { isPromoted: true });
+  const six = book([...[1, 2, 3, 4].map((id) => entry(id)), entry(5, { votes: false }), promoted]);
+  const waiting = configuration([1, 2, 3, 4], six, { learners: ids(5, 6) });
+  t.match(setVotes('m5', true)(waiting, health()), { code: 'rejected', reason: 'invalidRequest' });
+  t.match(setVotes('m6', true)(waiting, health({ away: [6] })), { code: 'done' }, 'a repeat');
+
+  const full = book([...[1, 2, 3, 4, 5].map((id) => entry(id)), promoted]);
+  t.equal(reconcile(configuration([1, 2, 3, 4, 5], full, { learners: ids(6) }), health()), null);
+
+  const successor = entry(7, { name: 'm6', replaces: serverId(6) });
+  const replacing = book([entry(1), entry(2), promoted, successor]);
+  const swap = reconcile(configuration([1, 2, 6], replacing, { learners: ids(7) }), health());
+  t.same(swap?.voters, [1, 2, 7]);
+
+  const demotedByOldLeader = book([entry(1), { ...promoted, votes: false }]);
+  t.equal(reconcile(configuration([1], demotedByOldLeader, { learners: ids(6) }), health()), null);
+});
+
 t.test('a new disk replaces its predecessor, which is then removed', async (t) => {
   const replacing = book([
     entry(1),

@@ -34,7 +34,7 @@ const DESCRIPTIONS: Readonly<Record<string, string>> = {
   '--token-file':
     'the file with the admin token that the agent uses to join the cluster if its data directory is empty',
   '--label':
-    'a label for both the manager and the node of this agent, such as zone=a; may be repeated',
+    'a label for both the manager and the node of this agent, such as zone=a; may be repeated. For the manager, labels count only when it joins the cluster, so a later change affects only the node',
   '--tokens': 'callers of the API need a token, even with --insecure',
   '--node': "the id of the agent's node (default: the agent's name)",
   '--allow':

@@ -104,7 +104,11 @@ export function createCommand(): Command {
       '--advertise-peer <host:port>',
       'the address at which the other managers reach this one, if it differs from --listen-peer',
     )
-    .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
+    .option(
+      '--label <name=value>',
+      'a label of this manager, such as zone=a. Labels count only when the manager joins the cluster, and later changes are ignored',
+      collect,
+    )
     .option(
       '--replace-after <duration>',
       'how long a manager must have been silent before a new manager with the same name and an empty disk replaces it (default: 1m)',

@@ -8,7 +8,7 @@ import { isIP } from 'node:net';
 import { hostname, networkInterfaces } from 'node:os';
 import type { Logger } from '../shared/logger.js';
 import { isLoopback } from './api/http/host-check.js';
-import type { Endpoint, ManagerSettings } from './shared/config.js';
+import type { ListenEndpoint, ManagerSettings } from './shared/config.js';
 
 const DEBIAN_OWN_ADDRESS = '127.0.1.1';
 
@@ -36,8 +36,10 @@ export async function widenListenAddresses(
     }
   }
 
-  const widen = (endpoint: Endpoint): Endpoint =>
-    hiddenHosts.has(endpoint.host) ? { ...endpoint, host: chooseWildcard() } : endpoint;
+  const widen = (endpoint: ListenEndpoint): ListenEndpoint =>
+    hiddenHosts.has(endpoint.host)
+      ? { ...endpoint, host: chooseWildcard(), isWidened: true }
+      : endpoint;
   return { ...settings, listen: { api: widen(api), peer: widen(peer) } };
 }
 

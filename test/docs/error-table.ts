@@ -470,8 +470,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   addressInUse: [
     'startup',
-    'Another process is already listening on the port',
-    'Stop that process, or choose another port',
+    'The port is already in use, perhaps by a manager that listens on all addresses',
+    'Free the port, or choose another port',
   ],
   addressUnavailable: [
     'startup',

@@ -6,6 +6,11 @@ import type { Endpoint } from '../../shared/endpoint.js';
 
 export type { Endpoint };
 
+export interface ListenEndpoint extends Endpoint {
+  /** Set if the wildcard address has replaced the host that the user gave (own-name.ts). */
+  readonly isWidened?: boolean;
+}
+
 /** Paths of a certificate chain and its key. The files may be replaced at run time. */
 export interface PemFiles {
   readonly cert: string;
@@ -22,7 +27,7 @@ export interface ManagerSettings {
    * Unix socket, it replaces `listen.api`.
    */
   readonly at: { readonly peer: string; readonly api: string };
-  readonly listen: { readonly peer: Endpoint; readonly api: Endpoint };
+  readonly listen: { readonly peer: ListenEndpoint; readonly api: ListenEndpoint };
   /** The manager opens no peer port, so no other manager can join it. Default false. */
   readonly isAlone?: boolean;
   /** Peer addresses by manager name, which override those in the address book. */

@@ -1,4 +1,4 @@
-import type { Endpoint } from './config.js';
+import type { ListenEndpoint } from './config.js';
 
 const HOST_CODES = ['EADDRNOTAVAIL', 'ENOTFOUND', 'EAI_AGAIN'];
 
@@ -20,17 +20,22 @@ export class ListenError extends Error {
 export function listenError(
   error: unknown,
   subject: string,
-  endpoint: Endpoint,
+  endpoint: ListenEndpoint,
   flags: string,
 ): unknown {
   const { code, message } = error as NodeJS.ErrnoException;
   const address = `${endpoint.host}:${endpoint.port}`;
-  if (code === 'EADDRINUSE')
-    return new ListenError(
-      'addressInUse',
-      `${subject} cannot listen on ${address}: the port is in use by another process; stop that one or change ${flags}`,
-      { cause: error },
-    );
+  if (code === 'EADDRINUSE') {
+    // Either this manager or its neighbour may be the one that listens on all addresses.
+    const { address: resolved = '' } = error as { readonly address?: string };
+    const mayBeShared = endpoint.isWidened === true || resolved.startsWith('127.0.1.');
+    const reason = mayBeShared
+      ? `the port is in use. A manager whose name resolves to 127.0.1.1, or is the machine's own name, listens on all addresses, so no other manager on the machine can share its ports: give each manager a port of its own, in --listen and --initial-cluster`
+      : `the port is in use by another process; stop that one or change ${flags}`;
+    return new ListenError('addressInUse', `${subject} cannot listen on ${address}: ${reason}`, {
+      cause: error,
+    });
+  }
 
   if (code === 'EACCES' || isHostUnavailable(error)) {
     return new ListenError(

@@ -386,7 +386,35 @@ function checkQuorum(
       'quorumAtRisk',
       `${prefix}: of the ${voters.length} remaining voters ${caughtUp.length} can be reached and have caught up, but ${needed} are needed${formatLagging(book, voters, health)}. Start or replace the others first`,
     );
-  return checkElection(prefix, book, caughtUp, needed, health);
+  return (
+    checkElection(prefix, book, caughtUp, needed, health) ??
+    checkSuccessors(prefix, book, voters, health)
+  );
+}
+
+/**
+ * A leader that leaves the voters hands over to any follower that has its log (raft/transfer.ts).
+ * If that follower cannot win, the old leader is elected again, and can repeat this for ever.
+ */
+function checkSuccessors(
+  prefix: string,
+  book: AddressBook,
+  voters: readonly ServerId[],
+  health: ProbedHealth,
+): MembershipRejection | null {
+  if (voters.includes(health.leader)) return null;
+
+  const successors = voters.filter((id) => health.isReachable(id));
+  const countVotes = (candidate: ServerId): number =>
+    successors.filter((id) => id === candidate || health.areLinked(candidate, id)).length;
+  if (successors.every((id) => countVotes(id) >= majority(voters.length))) return null;
+
+  const links = formatBrokenLinks(book, listBrokenLinks(successors, health));
+  return rejected(
+    'quorumAtRisk',
+    `${prefix}: its successor might not be elected, because ${links}. Repair the network, or choose the successor first (quorate managers transfer NAME)`,
+    TEMPORARY,
+  );
 }
 
 /** Returns why stopping this manager would halt the cluster, or null if it is safe. */

@@ -37,10 +37,10 @@ async function open(managers: number) {
   };
 }
 
-/** The leader may hand over before it can respond, so the caller must look at the membership. */
-async function removeLeader(sim: VirtualCluster): Promise<void> {
-  await sim.codeOf(sim.call(sim.leader, 'removeManager', named(sim.leader)));
-  await sim.elapse(10_000);
+/** Returns false if the removal is refused. The leader may hand over before it can say "ok". */
+async function removeLeader(sim: VirtualCluster): Promise<boolean> {
+  const code = await sim.codeOf(sim.call(sim.leader, 'removeManager', named(sim.leader)));
+  return code !== 'quorumAtRisk';
 }
 
 t.test('the leader may not go while its two followers are separated', async (t) => {
@@ -100,7 +100,8 @@ t.test('with five managers, one broken link refuses nothing', async (t) => {
   t.equal(await readTolerance(), 1, 'the leader and a third follower must not both fail');
 
   const { leader } = sim;
-  await removeLeader(sim);
+  t.ok(await removeLeader(sim));
+  await sim.elapse(5000);
   t.notOk(sim.leader.replica.status().configuration.voters.includes(leader.config.serverId));
 });
 
@@ -112,17 +113,45 @@ t.test('a follower may stop if the leader keeps a majority, whatever else is cut
   t.match(await mayStop(sim.leader), { ok: false });
 });
 
-t.test('the others take over although one follower reaches only the leader', async (t) => {
-  for (const position of [0, 1, 2, 3]) {
-    const { sim, followers, cut } = await open(5);
-    const isolated = followers[position] as VirtualManager;
-    for (const other of followers) if (other !== isolated) cut(isolated, other);
+t.test('whichever links are cut, a leader that may go is followed by another', async (t) => {
+  // The four followers have six links. Each shape lists the cut links by the followers' positions.
+  const shapes = ['01', '01 02', '01 23', '01 02 03'];
+  const outcomes = [];
+  for (const shape of shapes)
+    for (const way of ['stop', 'remove']) {
+      const { sim, followers, cut, mayStop } = await open(5);
+      for (const link of shape.split(' ')) {
+        const [a, b] = [...link].map((position) => followers[Number(position)]) as Followers;
+        cut(a, b);
+      }
 
-    const { leader } = sim;
-    await removeLeader(sim);
-    t.not(sim.leader, leader);
-    t.equal(sim.leader.replica.status().configuration.outgoing, null);
-  }
+      const { leader } = sim;
+      const isAllowed = way === 'stop' ? (await mayStop(leader)).ok : await removeLeader(sim);
+      if (!isAllowed) continue;
+      if (way === 'stop') await sim.wait(leader.replica.stop());
+      await sim.elapse(5000);
+      outcomes.push(`${way} with ${shape}: ${sim.leading !== null && sim.leading !== leader}`);
+    }
+
+  t.same(outcomes, [
+    'stop with 01: true',
+    'remove with 01: true',
+    'stop with 01 02: true',
+    'stop with 01 02 03: true',
+  ]);
+});
+
+t.test('a leader with an isolated follower can be removed after a transfer', async (t) => {
+  const { sim, followers, cut } = await open(5);
+  const [isolated, ...others] = followers;
+  for (const other of others) cut(isolated, other);
+  const { leader } = sim;
+  const remove = () => sim.wait(sim.call(sim.leader, 'removeManager', named(leader)));
+  await t.rejects(remove(), { code: 'quorumAtRisk', message: /quorate managers transfer/ });
+
+  await sim.wait(sim.call(leader, 'transferLeadership', named(others[0])));
+  await sim.elapse(1000);
+  await t.resolves(remove());
 });
 
 t.test('an election needs a majority in which all managers reach each other', async (t) => {

@@ -184,10 +184,32 @@ t.test('a short cut raises no alert', async (t) => {
 });
 
 t.test('a manager that the leader cannot reach gets only managerSilent', async (t) => {
-  const { sim, followers, watchAlerts } = await open(3);
+  for (const isInbound of [true, false]) {
+    const { sim, followers, watchAlerts } = await open(3);
+    const [a, b] = followers;
+    for (const other of [sim.leader, b]) {
+      const [from, to] = isInbound ? [other, a] : [a, other];
+      sim.network.cut(nameOf(from), nameOf(to));
+    }
+    t.same(await watchAlerts(15_000), ['managerSilent']);
+  }
+});
+
+t.test('a busy leader that drops its reports raises no alert about its own links', async (t) => {
+  const { sim, watchAlerts } = await open(3);
+  const transport = sim.network.links.get(nameOf(sim.leader));
+  if (transport === undefined) throw new Error('the leader has no transport');
+
+  transport.sendMachineStatus = () => {};
+  t.same(await watchAlerts(15_000), []);
+});
+
+t.test('a manager that has just connected does not yet miss the reports of others', async (t) => {
+  const { sim, followers } = await open(3);
   const [a, b] = followers;
-  for (const from of [sim.leader, b]) sim.network.cut(nameOf(from), nameOf(a));
-  t.same(await watchAlerts(15_000), ['managerSilent']);
+  sim.crash(a);
+  await sim.wait(sim.boot(a));
+  t.ok(a.replica.monitor.machines.areLinked(a.config.serverId, b.config.serverId));
 });
 
 t.test('missing links that are not a list of servers are left out of a status', async (t) => {

@@ -5,6 +5,7 @@ import pickle
 import socket
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest import mock
@@ -92,6 +93,39 @@ class ClientTests(unittest.TestCase):
         QuorateClient(address, "").submit("a")
         self.assertEqual(bodies, [bodies[0]] * 5)
         self.assertIn("id", bodies[0])
+
+    def test_one_timeout_replaces_all_connections_that_a_proxy_has_forgotten(self):
+        all_are_open = threading.Barrier(3)
+        unanswered = []
+
+        class Handler(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+            is_forgotten = False
+
+            def do_GET(self):
+                if self.is_forgotten:
+                    unanswered.append(self.path)
+                    self.rfile.read()
+                    return
+                self.is_forgotten = True
+                if not unanswered:
+                    all_are_open.wait()
+                self.send_response_only(200)
+                body = json.dumps(FINISHED).encode()
+                self.send_header("content-length", str(len(body)))
+                self.end_headers()
+                self.wfile.write(body)
+
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+
+        with QuorateClient(f"127.0.0.1:{server.server_port}", "") as client:
+            with ThreadPoolExecutor(3) as threads:
+                list(threads.map(client.get_task, "abc"))
+            client.get_task("d")
+        self.assertEqual(unanswered, ["/v1/tasks/d"])
 
     def test_a_hanging_lookup_neither_outlasts_the_timeout_nor_blocks_another_manager(self):
         released = threading.Event()

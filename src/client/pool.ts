@@ -66,6 +66,8 @@ export class ConnectionPool {
   readonly #sockets = new Set<Socket>();
   /** Those of `#sockets` whose handshake is not complete yet. */
   readonly #openingSockets = new Set<Socket>();
+  /** When each connection has last completed a request. */
+  readonly #idleSince = new WeakMap<Socket, number>();
   /** The `start` callbacks of the open requests that must keep the process running. */
   readonly #foreground = new Set<() => void>();
   /** The `start` callbacks of the requests that wait for a connection, oldest first. */
@@ -105,6 +107,7 @@ export class ConnectionPool {
       ...({ servername: '' } as AgentOptions),
       ...(maxConnections !== null && { keepAlive: true, timeout: MAX_IDLE_MS }),
     });
+    agent.on('free', (socket) => this.#idleSince.set(socket, options.clock.nowMs()));
     this.agent = Object.assign(agent, { createConnection: this.#createConnection });
   }
 
@@ -215,9 +218,11 @@ export class ConnectionPool {
     }
   }
 
-  /** Makes the next request open a new connection, unless a connection is busy right now. */
-  closeIdleSockets(): void {
-    for (const socket of Object.values(this.agent.freeSockets).flat()) socket?.destroy();
+  /** Closes the idle connections, except for those that have been in use after `unusedSince`. */
+  closeIdleSockets(unusedSince = Number.POSITIVE_INFINITY): void {
+    for (const socket of Object.values(this.agent.freeSockets).flat()) {
+      if (socket && (this.#idleSince.get(socket) ?? 0) <= unusedSince) socket.destroy();
+    }
   }
 
   close(): void {

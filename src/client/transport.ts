@@ -243,10 +243,12 @@ export class HttpTransport implements Transport {
   ): Promise<Result | Failure> {
     const { clock, onDate } = this.#options;
     const { signal, timeoutMs, isBackground = false } = options;
-    const deadlineAt = clock.nowMs() + timeoutMs;
+    const startedAt = clock.nowMs();
+    const deadlineAt = startedAt + timeoutMs;
 
     return new Promise((resolve) => {
       let request: ClientRequest | null = null;
+      let hasResponse = false;
       const cleanUp = (): void => {
         timer.cancel();
         signal?.removeEventListener('abort', onAbort);
@@ -266,6 +268,7 @@ export class HttpTransport implements Transport {
       const onAbort = (): void => fail('aborted');
 
       const onResponse = (response: IncomingMessage): void => {
+        hasResponse = true;
         const isSuccess = (response.statusCode ?? 0) < 300;
         if (isSuccess) this.#servedAddresses.add(address);
         if (isSuccess) this.onSuccess?.(address, response);
@@ -299,6 +302,11 @@ export class HttpTransport implements Transport {
       };
 
       const timer = clock.after(timeoutMs, () => {
+        // A proxy may have silently forgotten this connection, and the other idle ones with it. A
+        // manager that is merely slow keeps the connections on which it has answered meanwhile.
+        const mayBeForgotten = request?.reusedSocket === true && !hasResponse;
+        if (mayBeForgotten) this.#closeIdleSockets(pool.url, startedAt);
+
         const { hostname } = pool.url;
         const awaitsLookup = request?.socket == null && hostNames.isLookingUp(hostname);
         const cause = awaitsLookup ? `: the lookup of ${hostname} is still waiting` : '';
@@ -316,8 +324,13 @@ export class HttpTransport implements Transport {
    */
   #hangUp({ url }: ConnectionPool, socket: Socket): void {
     socket.destroy();
+    this.#closeIdleSockets(url);
+  }
+
+  /** Closes idle connections in all pools of one manager. */
+  #closeIdleSockets({ origin }: URL, unusedSince?: number): void {
     for (const pool of this.#pools.values()) {
-      if (pool.url.origin === url.origin) pool.closeIdleSockets();
+      if (pool.url.origin === origin) pool.closeIdleSockets(unusedSince);
     }
   }
 

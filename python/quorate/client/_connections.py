@@ -97,6 +97,14 @@ class Connections:
         else:
             connection.close()
 
+    def close_idle(self, url: str, unused_since: float) -> None:
+        """Closes the idle connections, except for those that have been in use after `unused_since`."""
+        idle = self._idle[url]
+        with suppress(IndexError):
+            # The connection that has been idle for longest is on the left.
+            while idle[0][1] <= unused_since:
+                idle.popleft()[0].close()
+
     def _connect(self, url: str, seconds: float) -> HTTPConnection:
         if url.startswith("http:"):
             return _open(self._dialer, url, seconds, None)

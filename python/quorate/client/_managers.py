@@ -420,7 +420,8 @@ class Managers:
             headers["content-type"] = "application/json"
         headers["x-quorate-timeout-ms"] = str(round(1000 * call.limit(call.try_seconds)))
 
-        call.unanswered_since = call.unanswered_since or time.monotonic()
+        sent_at = time.monotonic()
+        call.unanswered_since = call.unanswered_since or sent_at
         try:
             connection.sock.settimeout(call.limit(seconds))
             with nullcontext() if copy is None else copy.using(connection.sock):
@@ -433,6 +434,10 @@ class Managers:
                     return response.status, response.read()
         except BaseException as error:
             connection.close()
+            # A proxy may have silently forgotten this connection, and the other idle ones with it. A
+            # manager that is merely slow keeps the connections on which it has answered meanwhile.
+            if isinstance(error, socket.timeout):
+                self.connections.close_idle(url, unused_since=sent_at)
             if isinstance(error, (OSError, HTTPException)):
                 raise _TryFailed(error) from None
             raise

@@ -254,6 +254,52 @@ t.test(
   },
 );
 
+/** A manager behind a proxy, and a transport that has three idle connections to the manager. */
+async function openIdleConnections(t: Test) {
+  const forgotten = new Set<Socket>();
+  const unanswered: Socket[] = [];
+  const { address, sockets } = await listen(t, ({ socket, url }, response) => {
+    if (forgotten.has(socket) || url?.includes('slow')) unanswered.push(socket);
+    else sendJson(response, 200, {});
+  });
+  const clock = new ManualClock();
+  const transport = openTransport(t, { clock });
+  const call = (id = 'n', timeoutMs = 1000) =>
+    transport.call(address, 'getNode', { ...nodeInput, params: { id } }, { timeoutMs });
+
+  await Promise.all([call(), call(), call()]);
+  await clock.advance(1000);
+  return { call, clock, sockets, forgotten, unanswered };
+}
+
+t.test('one timeout replaces all connections that a proxy has forgotten', async (t) => {
+  const { call, clock, sockets, forgotten, unanswered } = await openIdleConnections(t);
+  for (const socket of sockets) forgotten.add(socket);
+
+  const first = call();
+  await waitUntil('the request arrives', () => unanswered.length === 1);
+  await clock.advance(1000);
+  t.match(await first, { kind: 'unreachable', sent: true });
+
+  await waitUntil('the idle connections are closed', () => sockets.size === 0);
+  t.match(await call(), { kind: 'ok' });
+});
+
+t.test('a timeout spares the connections on which a busy manager has answered', async (t) => {
+  const { call, clock, sockets, unanswered } = await openIdleConnections(t);
+  const opened = new Set(sockets);
+
+  const slow = call('slow');
+  await waitUntil('the request arrives', () => unanswered.length === 1);
+  await clock.advance(500);
+  await Promise.all([call(), call()]);
+  await clock.advance(500);
+  t.match(await slow, { kind: 'unreachable', sent: true });
+
+  await Promise.all([call(), call()]);
+  t.equal([...sockets].filter((socket) => !opened.has(socket)).length, 0);
+});
+
 t.test('a handshake keeps the process running only while a call waits for it', async (t) => {
   /** Starts a server that never completes a handshake, and returns its address. */
   const serve = async (onConnection: (socket: Socket) => void): Promise<string> => {

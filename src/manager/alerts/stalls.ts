@@ -53,7 +53,8 @@ function describeStall(
   const { attempts, nodeId } = oldest.status;
   const ranMs = nowMs - (attempts.at(-1)?.assignedAt ?? nowMs);
   const culprit = `The oldest is task ${oldest.id}, which has run on node ${nodeId} for ${formatDuration(ranMs)}.`;
-  const advice = isStuck(oldest)
+  const shouldHaveEnded = isStuck(oldest) || oldest.options.timeout > 0;
+  const advice = shouldHaveEnded
     ? 'That task has ignored its timeout or a request to stop, so restart its worker.'
     : `If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
   return `${summary} ${culprit} ${advice}`;

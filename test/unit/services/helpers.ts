@@ -58,6 +58,8 @@ export class ServiceCluster {
   readonly startTimes: number[] = [];
   /** Stopped instances do not end while this is set. */
   holdsStops = false;
+  /** While this is set, the workers send heartbeats, but report nothing about their attempts. */
+  isBlocked = false;
   /** While this is set, a new instance keeps pulling its image, and so reports no health. */
   holdsPulls = false;
   /** While this is set, no new instance becomes healthy. */
@@ -398,7 +400,7 @@ export class ServiceCluster {
 
     if (!this.holdsStops) items.push(...this.#finishStops(worker));
     const isHeartbeatDue = this.nowMs - worker.reportedAt >= HEARTBEAT_MS;
-    if (items.length > 0 || isHeartbeatDue) await this.report(worker, items);
+    if (items.length > 0 || isHeartbeatDue) await this.report(worker, this.isBlocked ? [] : items);
 
     // A worker announces a change of its volumes by registering again.
     if (isDeepStrictEqual(newVolumes, oldVolumes)) return;

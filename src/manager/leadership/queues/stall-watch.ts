@@ -109,14 +109,16 @@ export class StallWatch {
   }
 
   #isHung(state: ClusterState, task: TaskEntry, nowMs: ClusterTime): boolean {
-    // A timeout will end the attempt, unless the attempt's code has already ignored that timeout.
-    if (task.options.timeout > 0 && !isStuck(task)) return false;
-
     // While all managers were down, the attempt could not show any progress.
     const quietSince = this.#getQuietSince(task);
     const quietMs = nowMs - quietSince - downtimeSince(state.clockSegments, quietSince);
     if (quietMs < MIN_QUIET_MS) return false;
     if (isStuck(task)) return true;
+
+    // A timeout ends the attempt, unless its worker is blocked. Such a worker may not even have
+    // reported the start, in which case the attempt is never marked as stuck.
+    const { timeout, stopTimeout } = task.options;
+    if (timeout > 0) return quietMs >= timeout + stopTimeout + MIN_QUIET_MS;
 
     // A new default timeout applies only to new tasks, but it must also end a false alarm about the
     // tasks that are already running.

@@ -62,6 +62,10 @@ const OUTAGES: Record<string, Story> = {
     cluster.services.holdsStops = true;
     await cluster.submit(3, { timeout: '1m' });
   },
+  'A worker is blocked before it has reported the start of its tasks': async (cluster) => {
+    cluster.services.isBlocked = true;
+    await cluster.submit(3, { timeout: '1m', stopTimeout: 0 });
+  },
   'Programs in every slot hang without using the CPU': async (cluster) => {
     cluster.everyMinute = () => cluster.reportCpu(2);
     await cluster.submit(3, PROGRAM);

@@ -12,5 +12,15 @@ app.addHook('onClose', async () => {
   await worker.close({ timeout: '30s' });
   await client.close();
 });
-for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => app.close());
+
+// npm and nodemon can deliver one signal twice, so only a later signal ends the process at once.
+let signalledAt = 0;
+function shutDown() {
+  if (signalledAt === 0) {
+    signalledAt = Date.now();
+    void app.close();
+  } else if (Date.now() - signalledAt > 1000) process.exit(130);
+}
+process.on('SIGTERM', shutDown).on('SIGINT', shutDown);
+
 console.log(await app.listen({ host: '127.0.0.1', port: Number(process.env.PORT ?? 3000) }));

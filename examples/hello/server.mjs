@@ -20,5 +20,6 @@ const server = createServer(async (request, response) => {
   }
 }).listen(3000);
 
-// During a deploy, the open requests are answered before the process ends.
-process.once('SIGTERM', () => server.close(() => client.close()));
+// During a deploy, the open requests are answered before the process ends. SIGTERM may arrive twice.
+let closing;
+process.on('SIGTERM', () => (closing ??= server.close(() => client.close())));

@@ -24,4 +24,7 @@ const server = createServer(async (request, response) => {
   });
   response.end();
 }).listen(Number(process.env.PORT));
-process.once('SIGTERM', () => server.close(() => client.close()));
+
+// SIGTERM may arrive twice.
+let closing;
+process.on('SIGTERM', () => (closing ??= server.close(() => client.close())));

@@ -1,6 +1,7 @@
 import { isWindows } from '../../system/platform.js';
 import { systemClock } from '../shared/clock.js';
 import { getProcessWide } from '../shared/process-wide.js';
+import { createDuplicateCheck } from '../shared/repeated-signals.js';
 import { DRAIN_MS, type WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 
@@ -26,6 +27,7 @@ interface Closable {
 }
 const workers = new Set<Closable>();
 let draining = false;
+const isDuplicate = createDuplicateCheck();
 /** Those of SIGHUP and SIGUSR2 that have arrived while the application was listening for them. */
 const leftToApplication = new Set<NodeJS.Signals>();
 
@@ -72,7 +74,10 @@ function announceShutdown(): void {
   for (const worker of workers) worker.announceShutdown(deadline - systemClock.nowMs());
 }
 
-/** Closes the workers, then lets the signal end the process. A second signal ends it at once. */
+/**
+ * Closes the workers, then lets the signal end the process. A second signal ends the process at
+ * once, unless it follows the first signal so closely that a launcher may have repeated it.
+ */
 function onSignal(signal: NodeJS.Signals): void {
   const raise = (): void => {
     removeListeners();
@@ -90,6 +95,8 @@ function onSignal(signal: NodeJS.Signals): void {
     // The application has cleaned up, so its handlers may be unable to finish their tasks.
     announceShutdown();
     raise();
+  } else if (isDuplicate()) {
+    return;
   } else if (draining) {
     raise();
   } else {

@@ -182,6 +182,12 @@ export async function waitForExit(what: string, call: CliCall): Promise<CliResul
   );
 }
 
+/**
+ * Waits until a further signal no longer counts as a repeat. The process must already have handled
+ * its first signal.
+ */
+export const outwaitRepeats = (): Promise<void> => sleep(systemClock, 1100);
+
 export function isAlive(pid: number): boolean {
   try {
     process.kill(pid, 0);

@@ -12,6 +12,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import { startAgent } from '../../src/agent/index.js';
 import type { Handlers } from '../../src/index.js';
 import { STACK_PAGES } from '../doc-pages.js';
@@ -38,7 +39,7 @@ function writeFiles({ folder, cluster }: Project, page: string, name: string): v
   }
 }
 
-/** Signs up, and sends SIGTERM while the handler runs. Returns the output of the server. */
+/** Signs up, and sends SIGTERM twice while the handler runs. Returns the output of the server. */
 async function signUp(project: Project, name: string, command: string, ready = '') {
   const server = project.run(`-C ${name} ${command}`);
   let output = '';
@@ -59,6 +60,10 @@ async function signUp(project: Project, name: string, command: string, ready = '
 
   await waitFor('the handler', () => output.includes('sending ada'));
   server.child.kill();
+  // A launcher may repeat the signal. Two signals at the same moment would be merged into one.
+  await setTimeout(100);
+  server.child.kill();
+  await setTimeout(100);
   writeFileSync(join(project.folder, name, 'ada'), '');
   await server.catch((error) => assert.equal(error.signal, 'SIGTERM', error));
   assert.match(output, /^sent ada$/m);

@@ -15,9 +15,9 @@ import type { GiveUpOptions } from '../../client/join.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { systemClock, type Timer } from '../../shared/clock.js';
+import { createDuplicateCheck } from '../../shared/repeated-signals.js';
 import { formatError } from '../../terminal/exit.js';
 import { printStderr } from '../../terminal/output.js';
-import { createDuplicateCheck } from './lifetime.js';
 
 /** How long to wait for the task to end after Ctrl-C, in addition to the task's stop timeout. */
 const CANCEL_EXTRA_MS = 5000;
@@ -71,8 +71,8 @@ export class Interruption {
     process.off('SIGINT', this.#onInterrupt).off('SIGTERM', this.#onInterrupt);
   }
 
-  readonly #onInterrupt = (signal: NodeJS.Signals): void => {
-    if (this.#isDuplicate(signal)) return;
+  readonly #onInterrupt = (): void => {
+    if (this.#isDuplicate()) return;
     if (this.#isCancelRequested || this.#phase === 'shared') {
       this.#leave.abort();
       return;

@@ -2,9 +2,8 @@
 
 import { existsSync } from 'node:fs';
 import { isatty } from 'node:tty';
-import type { MonotonicTime } from '../../model/time.js';
 import { shellQuote } from '../../protocol/run-text.js';
-import { type Clock, systemClock } from '../../shared/clock.js';
+import { createDuplicateCheck } from '../../shared/repeated-signals.js';
 import { EXIT, formatErrorMessage, toExitCode } from '../../terminal/exit.js';
 import { printStderr } from '../../terminal/output.js';
 
@@ -25,28 +24,6 @@ export function formatOwnCommand(env = process.env, script = process.argv[1] ?? 
   return isInProject ? 'npx quorate' : `node ${shellQuote(script)}`;
 }
 
-/** The time within which npm or timeout(1) repeats a signal. */
-const FORWARDING_MS = 1000;
-
-/**
- * Returns a function to call at each signal. It is true if the signal only repeats the first one:
- * under `npx quorate`, one Ctrl-C can arrive from the terminal and again from npm, and timeout(1)
- * sends SIGTERM both to the process and to its group.
- */
-export function createDuplicateCheck(env = process.env, clock: Clock = systemClock) {
-  let first: { readonly signal: NodeJS.Signals; readonly at: MonotonicTime } | null = null;
-  return (signal: NodeJS.Signals): boolean => {
-    if (first === null) {
-      first = { signal, at: clock.nowMs() };
-      return false;
-    }
-
-    const isSecondSigterm = signal === 'SIGTERM' && first.signal === 'SIGTERM';
-    const mayBeForwarded = isUnderNpm(env) || isSecondSigterm;
-    return mayBeForwarded && clock.nowMs() - first.at < FORWARDING_MS;
-  };
-}
-
 /**
  * Resolves at the first reason to stop. A second signal ends the process at once. With
  * `withParent`, stdin is a pipe that the parent keeps open, so that this process does not outlive a
@@ -64,7 +41,7 @@ export function untilStopped(withParent = false): Promise<ShutdownReason> {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
       process.on(signal, () => {
         if (signal === 'SIGHUP' && !onTerminal) return;
-        if (isDuplicate(signal)) return;
+        if (isDuplicate()) return;
         // Closing the terminal during a stop is no request to hurry, so SIGHUP does not count here.
         if (stopping && signal !== 'SIGHUP') process.exit(EXIT.cancelled);
         stopping = true;

@@ -10,6 +10,7 @@ import { containing } from '../../pattern.js';
 import {
   type CliResult,
   cli,
+  outwaitRepeats,
   startCli,
   TestCluster,
   temporary,
@@ -312,6 +313,7 @@ t.test('the CLI commands', async (t) => {
         async () => (await cluster.client.getTask('stubborn')).cancelRequested,
       );
 
+      await outwaitRepeats();
       call.process.kill('SIGINT');
       const left = await waitForExit('run to exit', call);
       t.match(left, {
@@ -375,17 +377,19 @@ t.test('the CLI commands', async (t) => {
       });
       t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
 
-      // Another command gets two signals as soon as it has sent its submit.
+      // Another command gets two signals while its submit is unanswered.
       (proxy.received as string[]).length = 0;
       proxy.hold(/^POST \/v1\/tasks\/batch$/);
-      const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [proxy.address] });
+      const second = startCli(t, ['run', '--', 'true'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
 
       second.process.kill('SIGINT');
+      await waitFor('the first signal', () => /cancelling/.test(second.stderr()), second.stderr);
+      await outwaitRepeats();
       second.process.kill('SIGTERM');
       t.match(await waitForExit('run to exit', second), {
         code: 130,
-        stderr: /^left before task [0-9a-f-]{36} was finished/,
+        stderr: /^left before task [0-9a-f-]{36} was finished/m,
       });
     },
   );

@@ -10,6 +10,7 @@ import {
   type CliResult,
   cli,
   isAlive,
+  outwaitRepeats,
   startCli,
   temporary,
   waitFor,
@@ -220,6 +221,7 @@ t.test('dev: its directory is removed after a second signal too', async (t) => {
 
   dev.process.kill('SIGTERM');
   await waitFor('it to stop', () => /stopping/.test(dev.stdout()), dev.stdout);
+  await outwaitRepeats();
   dev.process.kill('SIGINT');
   t.equal((await waitForExit('dev to end', dev)).code, 130);
   t.strictSame(readdirSync(TMPDIR), []);

@@ -1,9 +1,7 @@
-/** Which signals stop a server process, and which signals are duplicates of an earlier signal. */
+/** Which signals stop a server process. */
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import { createDuplicateCheck } from '../../../src/cli/lib/lifetime.js';
 import t, { type Test } from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
 import { waitUntil } from '../worker/programs.js';
 
 t.setTimeout(200_000);
@@ -50,32 +48,3 @@ t.test(
     t.match(onTerminal.getOutput(), /SIGHUP/);
   },
 );
-
-t.test('a Ctrl-C that npm passes on does not count as a second one', async (t) => {
-  /** Sends a SIGINT, another 5 ms later, and a third 2 s later, under this npm script. */
-  const findDuplicates = (script: string | undefined): boolean[] => {
-    const clock = new ManualClock();
-    const isDuplicate = createDuplicateCheck({ npm_lifecycle_script: script }, clock);
-    return [0, 5, 2000].map((afterMs) => {
-      clock.jump(afterMs);
-      return isDuplicate('SIGINT');
-    });
-  };
-
-  for (const script of ["'quorate'", '"quorate"', 'quorate dev'])
-    t.same(findDuplicates(script), [false, true, false], script);
-  for (const script of [undefined, 'make test'])
-    t.same(findDuplicates(script), [false, false, false], `under ${script}`);
-});
-
-t.test('the two SIGTERMs of timeout(1) count as one', async (t) => {
-  const clock = new ManualClock();
-  const isDuplicate = createDuplicateCheck({}, clock);
-  t.strictSame(
-    [isDuplicate('SIGTERM'), isDuplicate('SIGTERM'), isDuplicate('SIGINT')],
-    [false, true, false],
-  );
-
-  clock.jump(2000);
-  t.equal(isDuplicate('SIGTERM'), false);
-});

@@ -65,3 +65,19 @@ t.test('all workers share the time for their announcements', NEEDS_LINUX, async 
     process.once('SIGHUP', raise);`);
   t.same(ended, { output: 'announced 5 2', signal: 'SIGHUP' });
 });
+
+t.test('only a signal that follows a second later ends a drain', NEEDS_LINUX, async (t) => {
+  const ended = await hangUp(`
+    let nowMs = 0;
+    performance.now = () => nowMs;
+    async function close() {
+      for (nowMs of [5, 999, 1000, 2000]) {
+        say(nowMs);
+        raise();
+        // The process handles a signal in the next turn of its event loop.
+        for (let turn = 0; turn < 3; turn++) await new Promise(setImmediate);
+      }
+    }
+    closeOnSignals({ close });`);
+  t.same(ended, { output: 'closed 5 999 1000', signal: 'SIGHUP' });
+});

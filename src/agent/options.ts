@@ -38,7 +38,8 @@ export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
   /**
    * Called if a handler blocks the event loop for longer than `worker.maxBlock` or its task's
    * timeout. The callback interrupts the blocking handler, so only synchronous code has any effect,
-   * such as `process.exit(1)`. The error is logged in any case.
+   * such as `process.exit(1)`. The error is logged in any case. A native call, such as `execSync`,
+   * cannot be interrupted, and is only reported on stderr.
    */
   readonly onBlocked?: (error: Error) => void;
   /**

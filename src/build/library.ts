@@ -96,7 +96,11 @@ const REPLACED: Record<string, string> = {
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
     const assets = {${THREAD_LOADERS.join(',')}};
-    export const startThread = (path, options) => new Worker(assets[path](), { ...options, eval: true });
+    // With \`eval\`, Node.js skips the modules of --import. Handlers need those, as for TypeScript.
+    export const startThread = (path, options) =>
+      path === 'executors/handler/handler-thread.js'
+        ? new Worker(new URL('data:text/javascript,' + encodeURIComponent(assets[path]())), options)
+        : new Worker(assets[path](), { ...options, eval: true });
     // They are part of the code, because an upgrade replaces the files under a running worker.
     const scripts = {${SCRIPT_TEXTS.join(',')}};
     export const readScript = (path) => scripts[path];

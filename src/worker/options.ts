@@ -72,9 +72,9 @@ export interface WorkerOptions {
   readonly python?: string;
   /**
    * How long a handler that does not run in a thread may block the event loop, by computing without
-   * an `await`. After this time the worker ends, and its other tasks will run elsewhere. If the
-   * task has a timeout, its timeout and grace period apply instead. Give milliseconds or a string.
-   * Default: `'5m'`.
+   * an `await` or in a call such as `execSync`. After this time the worker ends, and its other
+   * tasks will run elsewhere. If the task has a timeout, its timeout and grace period apply
+   * instead. Give milliseconds or a string. Default: `'5m'`.
    */
   readonly maxBlock?: number | string;
   /**

@@ -27,6 +27,7 @@ import {
   checkServerlessGuide,
   checkWebhookGuide,
 } from './guides.js';
+import { checkNodemon, checkNpmStart, checkTsxThreads } from './launchers.js';
 import { NEST_TSC, TSC } from './project.js';
 import { checkNextDev, checkNextStandalone, checkPm2 } from './reloads.js';
 
@@ -173,6 +174,9 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   'next-standalone': () => checkNextStandalone(project),
   'pm2-fork': () => checkPm2(project, 'fork'),
   'pm2-cluster': () => checkPm2(project, 'cluster'),
+  'npm-start': () => checkNpmStart(project),
+  nodemon: () => checkNodemon(project),
+  'tsx-threads': () => checkTsxThreads(project),
   jest: () => run('jest jest.test.js --cacheDirectory $OUTSIDE/jest'),
   vitest: () => run('vitest run vitest.test.mjs'),
 

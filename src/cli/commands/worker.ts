@@ -160,7 +160,7 @@ export function createCommand(): Command {
     .option('--insecure', 'allow connections without TLS to managers that are not on loopback')
     .option(
       '--max-block <duration>',
-      'how long a handler without a timeout may block the event loop (compute without an await) before the worker exits',
+      'how long a handler without a timeout may block the event loop (compute without an await, or wait in execSync) before the worker exits',
       '5m',
     )
     .option(

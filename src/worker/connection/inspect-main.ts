@@ -1,4 +1,4 @@
-import { Session } from 'node:inspector';
+import { Session, url } from 'node:inspector';
 
 /**
  * The name of the global symbol under which the main thread offers the function that finds out
@@ -6,24 +6,21 @@ import { Session } from 'node:inspector';
  */
 export const LOOP_BLOCKED = 'quorate.loopBlocked';
 
+/** While a debugger can attach, any block may be a developer who has stopped at a breakpoint. */
+export const isInspectorOpen = (): boolean => url() !== undefined;
+
 /**
  * Interrupts the main thread in the middle of its code, and makes it call the `LOOP_BLOCKED`
- * function. This must be called from another thread, and only the inspector of Node.js can do it.
- * Native code, such as `execSync`, is not interrupted until it returns.
+ * function with the length of the block and the main loop's last tick. This must be called from
+ * another thread, and only the inspector of Node.js can do it. Native code, such as `execSync`, is
+ * not interrupted until it returns.
  */
-export function inspectMainThread(
-  // The `LOOP_BLOCKED` function gets the length of the block and the main loop's last tick. It
-  // answers after how many milliseconds it wants to be asked again.
-  blockedMs: number,
-  tick: number,
-  onResult: (recheckMs: number) => void,
-): void {
+export function inspectMainThread(blockedMs: number, tick: number, onAnswer: () => void): void {
   const session = new Session();
   session.connectToMainThread();
   const expression = `globalThis[Symbol.for('${LOOP_BLOCKED}')]?.(${Math.round(blockedMs)}, ${tick})`;
-  session.post('Runtime.evaluate', { expression, returnByValue: true }, (_error, response) => {
+  session.post('Runtime.evaluate', { expression, returnByValue: true }, () => {
     session.disconnect();
-    const value: unknown = response?.result?.value;
-    onResult(typeof value === 'number' ? value : 0);
+    onAnswer();
   });
 }

@@ -14,7 +14,9 @@ import {
 import { type Clock, systemClock, type Timer } from '../../shared/clock.js';
 import { getProcessWide } from '../../shared/process-wide.js';
 import { startThread } from '../shared/assets.js';
+import { blockLimit, IS_DEBUGGED } from '../shared/block-limit.js';
 import { ConnectionClient } from './client.js';
+import { isInspectorOpen } from './inspect-main.js';
 import type { WorkerCredentials } from './keys.js';
 import type { ConnectionCommand, ConnectionEvent } from './messages.js';
 import type { ConnectionPort } from './port.js';
@@ -47,6 +49,7 @@ export const sharedClock: Clock = {
 
 export interface ThreadData {
   readonly counts: Int32Array;
+  readonly blockLimit: Float64Array;
   readonly port: MessagePort;
 }
 /** Opens the connections of a worker, or replaces their token. */
@@ -192,7 +195,7 @@ function createChannel(): { readonly channel: Channel; readonly data: ThreadData
   port.on('close', () => {
     for (const client of channel.clients.values()) client.onThreadEnded();
   });
-  return { channel, data: { counts, port: threadPort } };
+  return { channel, data: { counts, blockLimit, port: threadPort } };
 }
 
 function start(): SharedThread {
@@ -216,6 +219,7 @@ function tick(): void {
   // If the main loop gets blocked, that can begin at any time between this tick and the next. So
   // record the middle of the interval, which is the best guess.
   Atomics.store(counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2);
+  blockLimit[IS_DEBUGGED] = Number(isInspectorOpen());
   ticking.timer = systemClock.after(TICK_INTERVAL_MS, tick);
 }
 

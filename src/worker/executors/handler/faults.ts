@@ -8,9 +8,11 @@
  * - If a handler calls `process.exit`, the worker's last report names the attempt.
  */
 import { inspect } from 'node:util';
+import { isMainThread } from 'node:worker_threads';
 import { getProcessWide } from '../../../shared/process-wide.js';
-import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
-import { getLastTick } from '../../connection/thread.js';
+import { isInspectorOpen, LOOP_BLOCKED } from '../../connection/inspect-main.js';
+import { getLastTick, getSharedMs } from '../../connection/thread.js';
+import { blockLimit, OWNS_PROCESS } from '../../shared/block-limit.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 
 export interface ProcessExit {
@@ -55,11 +57,19 @@ function install(worker: FaultListener): () => void {
     });
   }
   workers.add(worker);
+  shareOwnership();
 
   return () => {
     workers.delete(worker);
+    shareOwnership();
     if (workers.size === 0) process.off('uncaughtException', onUncaught).off('exit', onExit);
   };
+}
+
+/** If an application embeds an agent, or runs its worker in a thread, it keeps its process. */
+function shareOwnership(): void {
+  const hasAgent = [...workers].some(({ onBlocked }) => onBlocked !== null);
+  blockLimit[OWNS_PROCESS] = Number(workers.size > 0 && !hasAgent && isMainThread);
 }
 
 /** Also gets unhandled rejections, unless the program has a listener for them. */
@@ -82,17 +92,17 @@ function crash(error: unknown): never {
 /**
  * Called in the middle of the code that has been blocking the main loop for `blockedMs`. `tick`
  * identifies the loop's last tick before the block. If the block has lasted too long, this ends the
- * process, or reports the block to the application that embeds the worker. Returns the number of
- * milliseconds after which to call again, or 0 for never.
+ * process, or reports the block to the application that embeds the worker.
  */
-function onLoopBlocked(blockedMs: number, tick: number): number {
+function onLoopBlocked(blockedMs: number, tick: number): void {
   const owner = getCurrentOwner();
-  if (owner === null) return 0;
+  if (owner === null || isInspectorOpen()) return;
   const isBlockOver = tick !== getLastTick();
-  if (isBlockOver || tick === reportedTick) return 0;
+  if (isBlockOver || tick === reportedTick) return;
 
-  const remainingMs = owner.remainingBlockMs(blockedMs);
-  if (remainingMs > 0) return remainingMs;
+  // A timeout also runs while the process is frozen, but `blockedMs` leaves that time out.
+  const excusedMs = owner.timeoutMs > 0 ? ((getSharedMs() - tick) | 0) - blockedMs : 0;
+  if (owner.remainingBlockMs(blockedMs) + excusedMs > 0) return;
 
   reportedTick = tick;
   blockedError = new Error(
@@ -108,7 +118,6 @@ function onLoopBlocked(blockedMs: number, tick: number): number {
   } finally {
     blockedError = null;
   }
-  return 0;
 }
 
 /** Success, or the conventional code after SIGHUP, SIGINT or SIGTERM. */

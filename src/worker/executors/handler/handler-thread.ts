@@ -12,7 +12,9 @@ import { getCurrentOwner } from './code-owner.js';
 import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
-import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
+import { registerTsxInThread } from './register-tsx.js';
+import { readOwnThreadId, THREAD_TAG } from './thread-programs.js';
+import type { CalledHook, HandlerThreadData, ThreadCommand, ThreadEvent } from './threads.js';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this thread. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
@@ -78,7 +80,12 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
 });
 
 async function serve(): Promise<void> {
-  const handlers = await loadHandlers(new URL(workerData as string));
+  const { module, tag } = workerData as HandlerThreadData;
+  // Each thread has its own copy of the environment.
+  process.env[THREAD_TAG] = tag;
+
+  registerTsxInThread(module);
+  const handlers = await loadHandlers(new URL(module));
   const executor = createHandlerExecutor({
     handlers,
     clock: systemClock,
@@ -90,7 +97,7 @@ async function serve(): Promise<void> {
 
   const info = describeHandlers(handlers);
   refuseBatchesInThreads(info);
-  emit({ type: 'ready', handlers: info });
+  emit({ type: 'ready', handlers: info, threadId: readOwnThreadId() });
 }
 
 function onCommand(executor: Executor, command: ThreadCommand): void {

@@ -42,6 +42,7 @@ import {
   listVolumePaths,
   NO_ATTEMPT_RESOURCES,
 } from '../../resources/attempt-resources.js';
+import { countHandler } from '../../shared/block-limit.js';
 import { describeThrown } from '../describe-thrown.js';
 import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.js';
 import {
@@ -320,6 +321,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #run(input: unknown): void {
     this.#wasHandlerCalled = true;
+    countHandler(this.#blockLimitMs, 1);
     const { streamLength = 0 } = this.#assignment;
     if (streamLength > 0) this.#getSteps().restartStream();
 
@@ -655,6 +657,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     else this.#end(this.#stoppedOutcome());
   }
 
+  /** The longest time for which this handler could ever block the main loop. */
+  get #blockLimitMs(): number {
+    const { timeout, stopTimeout } = this.#assignment;
+    return timeout === 0 ? this.#maxBlockMs : timeout + stopTimeout;
+  }
+
   remainingBlockMs(blockedMs: number): number {
     const { timeout, stopTimeout } = this.#assignment;
     if (timeout === 0) return this.#maxBlockMs - blockedMs;
@@ -720,6 +728,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #onRunEnd(end: RunEnd): void {
+    if (this.#wasHandlerCalled && !this.#isRunOver) countHandler(this.#blockLimitMs, -1);
     this.#isRunOver = true;
     this.#resolveLeftover?.();
     if (end.type === 'stopped') this.#stopReason ??= end.reason;

@@ -11,11 +11,15 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
   try {
     loaded = (await import(module.href)) as typeof loaded;
   } catch (error) {
-    const reason = safeString(error instanceof Error ? error.message : error);
+    const message = safeString(error instanceof Error ? error.message : error);
+    // In the bundle, the URL of a handler thread contains all of that thread's code.
+    const reason = message.replace(/ imported from data:\S+/, '');
     throw new Error(`could not be loaded: ${reason}${formatHint(error, module)}`, { cause: error });
   }
 
-  const handlers = loaded.default;
+  // In a CommonJS project, tsx and tsc turn `export default` into `exports.default`.
+  const exported = loaded.default as { __esModule?: unknown; default?: unknown } | undefined;
+  const handlers = exported?.__esModule === true ? exported.default : exported;
   const isObject = typeof handlers === 'object' && handlers !== null;
   if (!isObject || !Object.values(handlers).every(isHandler))
     throw new Error(`its default export is not defineHandlers({...}) of ${packageName()}/worker`);

@@ -3,6 +3,7 @@
  * other side. `ThreadPool` hands out threads, `HandlerThread` exchanges messages with one thread,
  * and `ThreadAttempt` is one attempt in a thread.
  */
+import { randomUUID } from 'node:crypto';
 import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -29,6 +30,14 @@ import {
   withOutput,
 } from '../executor.js';
 import type { HandlerInfo } from './describe.js';
+import { killPrograms, listChildren } from './thread-programs.js';
+
+export interface HandlerThreadData {
+  /** The URL of the module with the handlers. */
+  readonly module: string;
+  /** Marks the programs that the thread starts (thread-programs.ts). */
+  readonly tag: string;
+}
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =
@@ -51,7 +60,7 @@ export type ThreadCommand =
 export type CalledHook =
   'readResults' | Exclude<keyof HistoryPort, 'watch' | 'watchClosing' | 'sendsChunksAtOnce'>;
 export type ThreadEvent =
-  | { readonly type: 'ready'; readonly handlers: HandlerInfo }
+  | { readonly type: 'ready'; readonly handlers: HandlerInfo; readonly threadId: string | null }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
   | { readonly type: 'resume'; readonly values: Parameters<Required<ExecutorHooks>['resume']> }
   | { readonly type: 'output'; readonly stream: OutputStream; readonly chunk: Uint8Array }
@@ -289,6 +298,9 @@ class HandlerThread {
   readonly #thread: Thread;
   readonly #logger: Logger;
   readonly #listener: ThreadListener;
+  readonly #tag = randomUUID();
+  /** The id by which Linux knows the thread. */
+  #threadId: string | null = null;
   /** Whether the phase has ever been `ready`. A thread can also end while it is loading. */
   #hasLoaded = false;
   #attempt: ThreadAttempt | null = null;
@@ -303,7 +315,7 @@ class HandlerThread {
     this.#logger = logger;
     this.#listener = listener;
     this.#thread = startThread('executors/handler/handler-thread.js', {
-      workerData: module.href,
+      workerData: { module: module.href, tag: this.#tag } satisfies HandlerThreadData,
       name: 'quorate-handlers',
     });
 
@@ -323,6 +335,7 @@ class HandlerThread {
         if (this.phase !== 'loading') return;
         this.phase = 'ready';
         this.#hasLoaded = true;
+        this.#threadId = event.threadId;
         this.#load.resolve(event.handlers);
         this.#listener.onReady();
         return;
@@ -359,6 +372,8 @@ class HandlerThread {
     this.#load.reject(new Error(reason));
 
     if (this.#attempt !== null) {
+      // A thread that has run out of memory ends without a call of `end`.
+      killPrograms(this.#tag, []);
       const causedExit = broken === null || broken.epoch === this.#attempt.assignment.epoch;
       this.#attempt.onThreadExit({ error: reason, errors: broken?.errors ?? [] }, causedExit);
       this.#attempt = null;
@@ -393,7 +408,11 @@ class HandlerThread {
 
   end(): void {
     this.phase = 'ending';
+    // List the children first, because another thread inherits them when this thread has ended.
+    const children = this.#threadId === null ? [] : listChildren('self', this.#threadId);
     void this.#thread.terminate();
+    // A thread that is inside `execSync` cannot end before its program has ended.
+    if (this.#attempt !== null) killPrograms(this.#tag, children);
   }
 
   async #callHook({ request, hook, args }: Extract<ThreadEvent, { type: 'call' }>): Promise<void> {

@@ -1,0 +1,50 @@
+/**
+ * An application whose handlers hang, for hangs.test.ts. It runs a worker, or with `--agent` an
+ * embedded agent. With `--threads`, the worker's threads load this module for its handlers.
+ */
+import { execSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { isMainThread } from 'node:worker_threads';
+import { startAgent } from '../../../src/agent/index.js';
+import { defineHandlers, Worker } from '../../../src/worker/index.js';
+
+const handlers = defineHandlers({
+  execSync: (command: string) => void execSync(command, { stdio: 'ignore' }),
+  execSyncWithoutEnv: (command: string) => void execSync(command, { stdio: 'ignore', env: {} }),
+  spawn: (command: string) => once(spawn(command, { shell: true, stdio: 'ignore' }), 'exit'),
+  /** Runs the command, and then fills the heap of its thread. */
+  outOfMemory(command: string) {
+    execSync(command, { stdio: 'ignore' });
+    for (const kept = []; ; ) kept.push(Array(100_000).fill(0.5));
+  },
+  breakpoint() {
+    // biome-ignore lint/suspicious/noDebugger: the test attaches a debugger.
+    debugger;
+  },
+});
+export default handlers;
+
+async function main(): Promise<void> {
+  const options = { maxBlock: '1s', capacity: { slots: 4 } };
+  // Each line on stdin is a command that the application itself runs, outside of any handler.
+  process.stdin.on('data', (command) => {
+    execSync(String(command), { stdio: 'ignore' });
+  });
+
+  if (process.argv.includes('--agent')) {
+    const { client } = await startAgent({ dataDir: 'data', handlers, worker: options });
+    console.log(await client.run('execSync', process.argv.at(-1) as string), 'returned');
+    return;
+  }
+
+  await new Worker({
+    ...options,
+    ...(process.argv.includes('--threads')
+      ? { handlers: new URL(import.meta.url), threads: 4 }
+      : { handlers }),
+    managers: [process.env['QUORATE_MANAGERS'] as string],
+    dataDir: null,
+  }).start();
+  console.log('ready');
+}
+if (isMainThread) void main();

@@ -3,13 +3,13 @@
  * other side. `ThreadPool` hands out threads, `HandlerThread` exchanges messages with one thread,
  * and `ThreadAttempt` is one attempt in a thread.
  */
-import { randomUUID } from 'node:crypto';
 import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import { defer } from '../../../shared/deferred.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
+import { randomString, systemRandom } from '../../../shared/random.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { startThread } from '../../shared/assets.js';
 import type { OutputStream } from '../exec/launcher.js';
@@ -298,7 +298,7 @@ class HandlerThread {
   readonly #thread: Thread;
   readonly #logger: Logger;
   readonly #listener: ThreadListener;
-  readonly #tag = randomUUID();
+  readonly #tag = randomString(systemRandom, 16);
   /** The id by which Linux knows the thread. */
   #threadId: string | null = null;
   /** Whether the phase has ever been `ready`. A thread can also end while it is loading. */

@@ -64,6 +64,8 @@ export interface FinishedTasks {
   readonly internal: Map<string, OutcomeCounts>;
   /** For each workflow, its members with `UNTIL_UNDONE`, which cannot run without the workflow. */
   readonly heldMembers: Map<string, number>;
+  /** For each queue, the number of its jobs whose undoing is outstanding. */
+  readonly outstandingUndos: Map<string, number>;
   /** One for each pack, oldest first. `emptyHeads` of them belong to deleted packs. */
   heads: PackSummary[];
   emptyHeads: number;
@@ -182,6 +184,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   byQueue: new Map(),
   internal: new Map(),
   heldMembers: new Map(),
+  outstandingUndos: new Map(),
   heads: [],
   emptyHeads: 0,
   headBytes: 0,
@@ -281,7 +284,7 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
 
 /** Adds a slot to the index and the counts, or removes it. */
 function countSlot(
-  { index, byQueue, internal, heldMembers }: FinishedTasks,
+  { index, byQueue, internal, heldMembers, outstandingUndos }: FinishedTasks,
   { first, ids, states, kinds, queues, heldUntil }: FinishedHeader,
   offset: number,
   sign: 1 | -1,
@@ -303,6 +306,8 @@ function countSlot(
 
   const kind = kinds[offset] as TaskKind;
   const queue = toSchedulingQueue(kind, queues[offset] as string);
+  if (kind === 'job' && heldUntil[offset] === UNTIL_UNDONE) addToSum(outstandingUndos, queue, sign);
+
   const table = kind === 'job' ? byQueue : internal;
   const counts = getOrCreate(table, queue, () => ({ succeeded: 0, failed: 0, cancelled: 0 }));
   counts[state] += sign;

@@ -33,7 +33,7 @@ import {
   computeSilentNodeAlerts,
 } from './nodes.js';
 import { computeProxyAlerts } from './proxy.js';
-import { computeFailingQueueAlerts, computeQueueAlerts } from './queues.js';
+import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from './queues.js';
 import { computeRestorePauseAlerts } from './restore.js';
 import { computeScheduleAlerts } from './schedules.js';
 import { findCause } from './service-causes.js';
@@ -118,6 +118,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeFirewallAlerts(state, scope, maxNamed),
     ...computeNodeProblemAlerts(replica, scope, maxNamed),
     ...listTrouble(state, scope, maxNamed),
+    ...computeUndoAlerts(state, scope, maxNamed),
     ...computeScheduleAlerts(state, scope, maxNamed),
     ...(isForPerson
       ? computeWorkflowAlerts(state, replica.finished, scope, nowMs)

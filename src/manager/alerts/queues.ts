@@ -4,6 +4,7 @@
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
 import { findMostHeldGroup } from '../../cluster/queries/groups.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFailure } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
@@ -52,6 +53,28 @@ export function computeFailingQueueAlerts(
   if (more > 0) {
     const text = `Nearly all attempts are failing in ${count(more, 'more queue', 'more queues')}.`;
     alerts.push(createAlert('queueFailing', null, text, 'failures'));
+  }
+  return alerts;
+}
+
+/** The queues with tasks whose undoing is outstanding. A few are named, and the rest counted. */
+export function computeUndoAlerts(
+  { finished }: ClusterState,
+  scope: Scope,
+  maxNamed = MAX_NAMED_QUEUES,
+): Alert[] {
+  const queues = [...finished.outstandingUndos].filter(([name]) => inScope(scope, name));
+  queues.sort(([a], [b]) => (a < b ? -1 : 1));
+  const alerts = queues.slice(0, maxNamed).map(([name, tasks]) => {
+    const text = `In queue ${name}, ${count(tasks, 'task has', 'tasks have')} ended without being undone, so a refund may be owed. Find out why with: quorate tasks --undo outstanding --queue ${name}`;
+    const about = `tasks?undo=outstanding&queue=${encodeURIComponent(name)}`;
+    return createAlert('undoOutstanding', name, text, about);
+  });
+
+  const more = queues.length - alerts.length;
+  if (more > 0) {
+    const text = `Tasks have ended without being undone in ${count(more, 'more queue', 'more queues')}.`;
+    alerts.push(createAlert('undoOutstanding', null, text, 'tasks?undo=outstanding'));
   }
   return alerts;
 }

@@ -66,6 +66,8 @@ export function toProblemKey(alert: AlertIdentity): string {
   // fail.
   if (code === 'taskUnschedulable') return `no node for queue ${subject}`;
   if (code === 'workflowFailed') return `failed workflows in queue ${subject}`;
+  // The same applies to an undoing that nobody has completed.
+  if (code === 'undoOutstanding') return `outstanding undoing in queue ${subject}`;
 
   const kind = ALERT_KINDS[code].subject;
   const isOneProblem =

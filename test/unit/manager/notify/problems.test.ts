@@ -116,6 +116,13 @@ t.test('the failures of different workflows are one problem', async (t) => {
   t.same(workflows.messages, ['60 new workflowFailed']);
 });
 
+t.test('an outstanding undoing does not hide that its queue is failing', async (t) => {
+  const outstanding = alert('undoOutstanding', 'orders');
+  const watch = new Watch().elapse(600, outstanding);
+  watch.elapse(600, outstanding, alert('queueFailing', 'orders'));
+  t.match(watch.messages, [/ new outstanding undoing in queue orders$/, / new queue orders$/]);
+});
+
 t.test('a warning does not hide the outage that it has predicted', async (t) => {
   const diskWarning = alert('nodeDiskLow', 'w1');
   const watch = new Watch()

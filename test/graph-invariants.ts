@@ -4,7 +4,7 @@ import type { ClusterState } from '../src/cluster/state/state.js';
 import { invariant } from '../src/model/invariant.js';
 import { workflowSize } from '../src/model/workflow.js';
 
-const EDGE_STATES = ['broken', 'stale', 'skipped', 'fired', 'aborted'] as const;
+const EDGE_STATES = ['broken', 'stale', 'skipped', 'fired', 'aborted', 'interrupted'] as const;
 
 /** Compares the counters of the task graph with a scan. */
 export function checkGraph({ graph, tasks, queues }: ClusterState): void {
@@ -14,7 +14,8 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     const { links } = task.own;
     if (links === null) continue;
     const node = graph.nodes.get(id);
-    invariant(node?.edges.length === links.dependsOn.length, 'a linked task has its edges', id);
+    const dependencies = links.skipsDependencies ? 0 : links.dependsOn.length;
+    invariant(node?.edges.length === dependencies, 'a linked task has its edges', id);
     linked++;
     edges += node.edges.length + Number(node.joined !== null);
 

@@ -197,7 +197,7 @@ export class Model {
     const triggers = needs.filter(({ on }) => wantsFailure(on));
     const isTriggered = triggers.some((trigger) => {
       const { end } = trigger.task.life;
-      if (trigger.on === 'ranAndFailed') return end?.outcome === 'failed' && end.hasRun;
+      if (trigger.on === 'ranAndFailed' && !end?.hasRun) return false;
       return end?.outcome === 'failed' || (hasFailedFast && end?.outcome === 'cancelled');
     });
     const isAfterSkip = needs.some(
@@ -295,11 +295,11 @@ export class Model {
       .filter((each) => !isAllowed(each))
       .map(({ life }) => life.end?.outcome);
     const isComplete = outcomes.length > 0 && outcomes.every((each) => each === 'succeeded');
+    const hasRun = members.some(({ life }) => life.end?.hasRun);
     if (stop !== null && stop.reach !== 'failFast' && !stop.like && !isComplete)
-      return this.#end(task, stop.outcome, stop.isOwn, false);
+      return this.#end(task, stop.outcome, stop.isOwn, hasRun && stop.outcome === 'cancelled');
 
     const worst = (['failed', 'cancelled'] as const).find((each) => outcomes.includes(each));
-    const hasRun = members.some(({ life }) => life.end?.hasRun);
     return this.#end(task, worst ?? 'succeeded', true, hasRun);
   }
 

@@ -4,7 +4,8 @@
  * *release mark* such as `release-0.12.0` among their features. A worker without that mark is a
  * third party's, and gets no task that depends on the other fields.
  */
-import type { ProgramOptions, SharedOptions, WorkflowRun } from './model.js';
+import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './model.js';
+import type { NodeSpec } from './node.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
 import { isOlderRelease } from './release.js';
 import { isSecretId } from './secret.js';
@@ -19,12 +20,25 @@ export const RELEASE_MARK = `${MARK_PREFIX}${VERSIONS.releases.at(-1)}`;
 export const isOwnWorker = (features: readonly string[] = []): boolean =>
   features.some(isReleaseMark);
 
+const findRelease = (features: readonly string[] = []): string | undefined =>
+  features.find(isReleaseMark)?.slice(MARK_PREFIX.length);
+
 /** Whether this is one of our own workers, but of a release that this build does not support. */
 export function isWorkerTooOld(features: readonly string[] = []): boolean {
-  const release = features.find(isReleaseMark)?.slice(MARK_PREFIX.length);
+  const release = findRelease(features);
   // Only an unsupported worker declares `stopScope`, and such a worker may lack the mark.
   if (release === undefined) return features.includes('stopScope');
   return isOlderRelease(release, OLDEST_VERSION.release);
+}
+
+/**
+ * Whether the task has begun an irreversible step, and the worker is of 0.12.0. Such a worker skips
+ * the history entries that it does not know, and so would undo the steps that must stay.
+ */
+export function needsNewerWorker({ status }: Pick<Task, 'status'>, { capabilities }: NodeSpec) {
+  if (status.history?.irreversible === undefined) return false;
+  const release = findRelease(capabilities?.features);
+  return release !== undefined && isOlderRelease(release, '0.13.0');
 }
 
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */

@@ -58,6 +58,9 @@ export const FOREVER: ClusterTime = Number.MAX_SAFE_INTEGER;
  * - sleep, wait, children: The beginning of a wait for a time, a signal or children.
  * - undoable: The step or children with this name have an `undo`, and are about to begin.
  * - undone: Every `undo` has succeeded.
+ * - irreversible: The task's first step with the option `irreversible` is about to begin.
+ * - irreversibleDone: The body of such a step has succeeded. This comes before the step's value, so
+ *   that it also counts if the value cannot be stored.
  * - note: Something else that the handler has seen. Managers only store the note.
  */
 export const APPENDED_KINDS = [
@@ -70,6 +73,8 @@ export const APPENDED_KINDS = [
   'children',
   'undoable',
   'undone',
+  'irreversible',
+  'irreversibleDone',
   'note',
 ] as const;
 

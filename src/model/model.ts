@@ -211,6 +211,8 @@ export interface LinkState {
    * true if any of those tasks has run.
    */
   readonly hasRunElsewhere?: boolean | undefined;
+  /** The task was reopened only for an undoing, after retention had removed a dependency. */
+  readonly skipsDependencies?: true | undefined;
 }
 
 /** How a task is related to others. */

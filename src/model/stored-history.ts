@@ -73,9 +73,12 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly undoneChildren?: readonly TaskId[];
   /** What the last retry has chosen for the aborted steps of the children. */
   readonly abortedSteps?: AbortedStepsChoice | null;
+  /** Missing until an irreversible step has begun. `done` means that such a step has succeeded. */
+  readonly irreversible?: 'begun' | 'done';
   /**
-   * Missing until a step with an `undo` has begun (commands/history/undo.ts). `index` is that of the
-   * `undoing` entry, and `epoch` is that of the last attempt before the undoing.
+   * Missing until a step with an `undo` has begun (commands/history/undo.ts), and again after an
+   * irreversible step has succeeded. `index` is that of the `undoing` entry, and `epoch` is that of
+   * the last attempt before the undoing.
    */
   readonly undo?:
     | { readonly phase: 'declared'; readonly isForced?: boolean }

@@ -1,6 +1,7 @@
 /*
  * Questions about a task whose steps have an `undo` (docs/guides/steps.md). Such a task is either
- * completed or undone. cluster/commands/history/undo.ts changes the state that these functions read.
+ * completed or undone, unless it has passed an irreversible step. cluster/commands/history/undo.ts
+ * changes the state that these functions read.
  */
 
 import { isJob } from './kind.js';
@@ -8,7 +9,7 @@ import type { AttemptResult, FinishedState, Task } from './model.js';
 
 /**
  * - running: The task is being undone.
- * - done: Every `undo` has succeeded.
+ * - done: Every `undo` has succeeded, and no irreversible step has succeeded.
  * - outstanding: The task has ended without success, and some `undo` has not run or has failed.
  */
 export const UNDO_STATES = ['running', 'done', 'outstanding'] as const;
@@ -36,7 +37,7 @@ const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
   'checkpointsTooLarge',
 ]);
 
-export function isRepairable(result: AttemptResult | null): boolean {
+export function isRepairable(result: Pick<AttemptResult, 'errors'> | null): boolean {
   const error = result?.errors[0];
   // An application's own errors may well have this name or this code, so both must match.
   const isSchemaError = error?.name === 'InvalidInputError' && error.code === 'invalidInput';
@@ -48,6 +49,10 @@ export function hasUndoBegun({ status }: Pick<Task, 'status'>): boolean {
   const phase = status.history?.undo?.phase;
   return phase === 'begun' || phase === 'done';
 }
+
+/** Whether an irreversible step has succeeded, so that some of the task's work will stay. */
+export const hasIrreversibleWork = ({ status }: Pick<Task, 'status'>): boolean =>
+  status.history?.irreversible === 'done';
 
 /** Whether a task that is about to finish in this way must be undone first. */
 export function needsUndo(
@@ -67,7 +72,11 @@ export function needsUndo(
 export function getUndoState(task: Task): UndoState | null {
   const { history, state, finishedAt, closing, result, undoReason } = task.status;
   if (history?.undo === undefined || state === 'succeeded') return null;
-  if (finishedAt !== null) return history.undo.phase === 'done' ? 'done' : 'outstanding';
+  if (finishedAt !== null) {
+    if (history.undo.phase !== 'done') return 'outstanding';
+    // People retry undone tasks with `fresh`, which would repeat the irreversible step.
+    return hasIrreversibleWork(task) ? null : 'done';
+  }
 
   if (hasUndoBegun(task)) return 'running';
   const willBeUndone =

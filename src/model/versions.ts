@@ -79,6 +79,16 @@ export const RULES = {
   confirmedMismatches: 10,
   /** When a lost node returns, the waiting replacements of its instances are withdrawn. */
   withdrawnReplacements: 10,
+  /** The history entries `irreversible` and `irreversibleDone`, and the header's `irreversible`. */
+  irreversibleSteps: 10,
+  /** A task that is being undone takes no signal, and a submit with `ignore` does not join it. */
+  undoingCountsAsEnded: 10,
+  /** A bulk retry leaves out a child with `allowFailure` if an ancestor has been undone. */
+  undoingCoversAllowedFailures: 10,
+  /** A task can be undone although retention has removed one of its dependencies. */
+  undoingWithoutDependencies: 10,
+  /** A member that `failFast` has stopped halfway meets the condition `ranAndFailed`. */
+  rollbacksAfterFailFast: 10,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -52,6 +52,7 @@ export const NO_LINK_STATE: { readonly [Name in keyof Required<LinkState>]: unde
   isDelayed: undefined,
   causedBy: undefined,
   hasRunElsewhere: undefined,
+  skipsDependencies: undefined,
 };
 
 /**
@@ -192,6 +193,8 @@ export const STOP_LEVELS = { failFast: 1, cancel: 2, all: 3, force: 4 } as const
 
 export interface Stop extends ForcedEnding {
   readonly level: number;
+  /** Set by `failFast` under the rule `rollbacksAfterFailFast`. */
+  readonly runsRollbacks?: true;
   /**
    * Set if another array, `cause`, held this array's unique key and has ended in this state. Each
    * element then ends in the same way as the corresponding element of that array.

@@ -34,7 +34,10 @@ export interface StepContext {
   readonly idempotencyKey: string;
   /** 1 for the first try of this step. A try whose worker was lost does not count. */
   readonly attempt: number;
-  /** The handler's `signal`, except that a cancel does not abort it inside `nonCancellable`. */
+  /**
+   * The handler's `signal`, except that a cancel does not abort it if the step is `irreversible` or
+   * inside `nonCancellable`.
+   */
   readonly signal: AbortSignal;
   /**
    * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value
@@ -58,13 +61,19 @@ export interface UndoContext extends StepContext {
 export interface StepOptions<Value = unknown> {
   /**
    * Reverses the step, if the task fails for good, is cancelled or misses its deadline after the step
-   * has begun. The undos of a task run one at a time, and the last comes first. Each is retried with
-   * the options of the task, and must not call steps or waits.
+   * has begun. The undos of a task run one at a time, and the last comes first. Each gets 20 tries
+   * within an hour, unless it throws a NonRetryableError. It must not call steps or waits.
    *
    * `value` is the step's value. It is `undefined` if the step has failed or was interrupted, in
    * which case the step may or may not have had its effect.
    */
   readonly undo?: (value: Value | undefined, context: UndoContext) => unknown;
+  /**
+   * Makes the step a point of no return, also known as a pivot. Once the step has succeeded, nothing
+   * that the task has begun so far will be undone. A cancel or a deadline does not abort the step's
+   * `signal`. If the step fails or has not begun, the task is undone as usual.
+   */
+  readonly irreversible?: boolean;
   /**
    * How many tries may fail or time out before the handler gets the error. With 1, a try that was
    * interrupted is not repeated either, and the step throws an error with the code
@@ -87,20 +96,20 @@ export type ChildTask = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' |
 /** The options of `runChildren`. */
 export interface ChildrenOptions<Value = unknown> {
   /**
-   * Like the `undo` of a step. It runs when all children have ended, and gets those that have
-   * succeeded. The other children have run the undos of their own steps.
+   * Like the `undo` of a step. It runs when all children have ended, and gets every child that has
+   * started, except for those that have undone their own steps or still owe that.
    */
-  readonly undo?: (succeeded: SucceededChild<Value>[], context: UndoContext) => unknown;
+  readonly undo?: (started: StartedChild<Value>[], context: UndoContext) => unknown;
 }
 
 /** A child whose work the `undo` of `runChildren` must reverse. */
-export interface SucceededChild<Value = unknown> {
+export interface StartedChild<Value = unknown> {
   /** Its position in the list that `runChildren` got. */
   readonly index: number;
   /** The id of its task. */
   readonly id: string;
-  /** What its handler has returned. */
-  readonly value: Value;
+  /** What its handler has returned, or `undefined` if the child has failed or was cancelled. */
+  readonly value: Value | undefined;
 }
 
 /** A child that has failed or was cancelled. */

@@ -12,6 +12,7 @@ export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {
   const { pending = 0, running = 0 } = counts ?? {};
   const checks = [
     'A task that ran after the backup will run again. If you know that its work is done, end it with quorate cancel --force ID. Without --force, a handler with steps would undo that work.',
+    'A task that was undone after the backup will continue its work, and so may ship an order that you have refunded. End such a task with quorate cancel --force ID too.',
     pending > 0 &&
       `The backup has ${pluralize(pending, 'pending task')} with maxAttempts: 1. Even such a task will run a second time if it ran after the backup. List them with: quorate tasks --at-most-once --state pending --limit 0`,
     running > 0 &&

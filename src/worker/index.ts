@@ -14,9 +14,9 @@ export {
   type Handlers,
   InvalidInputError,
   type StandardSchema,
+  type StartedChild,
   type StepContext,
   type StepOptions,
-  type SucceededChild,
   type UndoContext,
 } from '../protocol/handlers.js';
 export type { RequestResult, Transport } from '../protocol/transport.js';

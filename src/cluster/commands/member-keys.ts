@@ -21,12 +21,19 @@ import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
 import { isOverdue } from '../state/deadlines.js';
 import { copyResult } from '../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
-import { replacesOthers, scopedKey } from '../state/unique-keys.js';
+import { isLater, replacesOthers, scopedKey, toClaim } from '../state/unique-keys.js';
 import { missDeadline } from './deadlines.js';
 import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './members.js';
 import { setKeyClaim } from './pending-tasks.js';
 import { finishTask, stopWorkflow } from './tasks.js';
-import { checkRival, findRival, type Rival, replace, replaceRival } from './unique-keys.js';
+import {
+  checkRival,
+  findRival,
+  isGivingUpKey,
+  type Rival,
+  replace,
+  replaceRival,
+} from './unique-keys.js';
 
 /**
  * Whether the task can take the outcome of a finished holder of its key, instead of running. A
@@ -101,9 +108,13 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
 
   // `awaited` has everything that the holder waits for, and is null if that is too much to search.
   const mayDeadlock = awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id);
+  // Only a later submit can wait for a key, so an earlier member still shares the rival's failure.
+  const followsRival =
+    isGivingUpKey(context, rival) && isLater(toClaim(task), toClaim(rival.task as Task));
   if (mayDeadlock)
     refuse(context, task, rival.taskId, ', and waits for this task or for too many others');
-  else if (onConflict === 'ignore') changeLinks(context, task, { joined: rival.taskId });
+  else if (onConflict === 'ignore' && !followsRival)
+    changeLinks(context, task, { joined: rival.taskId });
   else {
     const backoffUntil = replaceRival(context, task, rival)?.status.backoffUntil ?? 0;
     changeTask(context, task, { backoffUntil });

@@ -13,7 +13,13 @@ import { dropHistory, reopenHistory } from './history/reopen.js';
 import { beginUndoing, setForced, UNDO_REASON } from './history/undo.js';
 import { addTask } from './pending-tasks.js';
 import { markRetried } from './purge.js';
-import { onlyUndoes, passesKeyHolder, type StepChoices } from './retry-checks.js';
+import {
+  findMissingDependency,
+  maySkipDependencies,
+  onlyUndoes,
+  passesKeyHolder,
+  type StepChoices,
+} from './retry-checks.js';
 
 /** A task that is only undone has no deadline, and waits for no dependency. */
 const UNDOING = { undoReason: UNDO_REASON, inProgress: true, begunPlace: FIRST_PLACE };
@@ -39,6 +45,11 @@ export function reopen(
   // group.
   const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
 
+  const skipsDependencies =
+    (maySkipDependencies(context, finished, choices) &&
+      findMissingDependency(context, finished) !== null) ||
+    undefined;
+
   removeHalt(state.queues, finished.id);
   markRetried(context, finished);
   state.graph.onRetried(finished);
@@ -49,7 +60,8 @@ export function reopen(
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
   // Load the task's input and labels, and apply any correction of the cluster's date to its dates.
   const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
-    links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
+    links:
+      links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey, skipsDependencies }),
     unique,
   });
   const status = {

@@ -16,6 +16,7 @@ import { type Halt, queueOf } from '../../model/queue.js';
 import { isRunOf } from '../../model/schedule.js';
 import { withStatus } from '../../model/spec.js';
 import { getUndoState, hasUndoBegun } from '../../model/undo.js';
+import { hasRule } from '../../model/versions.js';
 import { dependencyId } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
@@ -41,6 +42,8 @@ export interface StepChoices {
   readonly abortedSteps?: AbortedStepsChoice | undefined;
   /** Set if a cancel reopens the task in order to undo it. This is the reason of that cancel. */
   readonly cancelReason?: string | undefined;
+  /** A workflow is reopened only so that one of its members can be undone. */
+  readonly isForUndo?: boolean;
 }
 
 /** Whether the reopened task will run nothing but the undos of its steps. */
@@ -65,7 +68,7 @@ export function checkRetry(
   return (
     checkTaskItself(context, finished, choices) ??
     checkRetrySpace(context.state, finished, choices.fresh) ??
-    checkLinks(context, finished, cost)
+    checkLinks(context, finished, cost, choices)
   );
 }
 
@@ -194,20 +197,35 @@ export function checkOverlap(state: ClusterState, task: Task): Outcome | null {
   return key && holder ? { code: 'uniqueConflict', taskId: task.id, key, holder } : null;
 }
 
-function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | null {
+function checkLinks(
+  context: ApplyContext,
+  task: Task,
+  cost: Cost,
+  choices: StepChoices,
+): Outcome | null {
   const { id } = task;
   const { links } = task.own;
   // A digest is what remains of a deleted task, and has too little to run again.
   if (links?.isDigest === true) return { code: 'taskNotFound', taskId: id };
 
+  const dependency = findMissingDependency(context, task);
+  if (dependency !== null && !maySkipDependencies(context, task, choices))
+    return { code: 'dependencyNotFound', taskId: id, dependency };
+  return checkOrder(context, task, cost);
+}
+
+export function findMissingDependency(context: ApplyContext, task: Task): TaskId | null {
   for (const dependency of listDependencyIds(task)) {
     const found = findTaskOrRemains(context, dependency);
     // A task submitted later has only reused the dependency's id, and might depend on this task.
-    if (found === null || found.submitted.revision > task.submitted.revision)
-      return { code: 'dependencyNotFound', taskId: id, dependency };
+    if (found === null || found.submitted.revision > task.submitted.revision) return dependency;
   }
-  return checkOrder(context, task, cost);
+  return null;
 }
+
+/** An undoing waits for no dependency, so a dependency that is gone must not prevent it. */
+export const maySkipDependencies = ({ state }: ApplyContext, task: Task, choices: StepChoices) =>
+  (choices.isForUndo || onlyUndoes(task, choices)) && hasRule(state, 'undoingWithoutDependencies');
 
 /**
  * Refuses a retry that could deadlock in an ordered group. Suppose that B depends on the failed

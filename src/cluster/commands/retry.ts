@@ -48,8 +48,6 @@ interface RetryChoices extends StepChoices {
   /** Whether dependents run again even if they were allowed to go on after the task's failure. */
   readonly dependents: boolean;
   readonly unlessGivenUp?: boolean | undefined;
-  /** A workflow is reopened only so that one of its members can be undone. */
-  readonly isForUndo?: boolean;
 }
 
 /**
@@ -94,8 +92,8 @@ export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoic
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
 
   // The leader has checked this too, but a parent may have given up on its child since then.
-  const workflowId = choices.unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
-  if (workflowId && findAncestorThatGaveUp(context, workflowId) !== null)
+  const toCheck = choices.unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
+  if (toCheck && findAncestorThatGaveUp(context, toCheck) !== null)
     return rejected(id, describeGivenUp(id, null));
 
   const rejection = reopenOnRequest(context, finished, choices);

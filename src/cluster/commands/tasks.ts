@@ -486,7 +486,7 @@ function archiveTask(
 
   const nextKeyHolder = state.uniqueKeys.release(task, state.nowMs);
   const { links } = task.own;
-  state.graph.onFinished(task);
+  state.graph.onFinished(task, state);
   if (links !== null) state.queues.releasedAt.delete(task.id);
 
   const keepUntil = Math.max(

@@ -9,7 +9,8 @@
  *
  * - `reject`: The new task is refused with `uniqueConflict`.
  * - `ignore`: The new task is dropped, and the caller gets the rival instead. But a cancelled rival
- *   will not do the caller's work, so the new task then starts when the holder has ended.
+ *   will not do the caller's work, so the new task then starts when the holder has ended. The same
+ *   applies to a rival that is being undone.
  * - `replace`: The holder and the waiter are cancelled. The new task starts when the holder has
  *   ended.
  * - `coalesce`: The rival is cancelled, unless it is running or has begun its steps. In those cases
@@ -46,6 +47,7 @@ import { findOutOfScope, toScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { getEnding, workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { isBeingCancelled } from '../queries/cancellation.js';
@@ -131,8 +133,22 @@ export function checkRival(context: ApplyContext, spec: TaskSpec, rival: Rival):
   if (onConflict === 'reject' || !rival.isAlike)
     return { code: 'uniqueConflict', taskId: spec.id, key, holder: taskId };
 
-  const joinsRival = onConflict === 'ignore' && !isCancelled(context, rival);
+  const joinsRival =
+    onConflict === 'ignore' && !isCancelled(context, rival) && !isGivingUpKey(context, rival);
   return joinsRival ? { code: 'existing', taskId, state, revision } : null;
+}
+
+/**
+ * Whether the rival can no longer succeed, only waits for its own undoing or that of its children,
+ * and will free the key when it ends. A new task is then treated as if the rival had ended already.
+ */
+export function isGivingUpKey({ state }: ApplyContext, { task, holderId }: Rival): boolean {
+  if (task?.id !== holderId || !hasRule(state, 'undoingCountsAsEnded')) return false;
+
+  const { closing, undoReason } = task.status;
+  const canSucceed = closing === null ? undoReason === null : closing.state === 'succeeded';
+  const keepsKey = task.submitted.at + (task.own.unique as Unique).ttl > state.nowMs;
+  return !canSucceed && !keepsKey;
 }
 
 /** Whether the rival is being cancelled, or was cancelled and has kept its key for a `ttl`. */

@@ -12,6 +12,7 @@ import type { Command } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { NO_RESULT, type Task, type TaskTemplate, type WorkflowSpec } from '../../model/model.js';
 import { hasUndoBegun } from '../../model/undo.js';
+import { hasRule } from '../../model/versions.js';
 import {
   type Ending,
   type ForcedEnding,
@@ -223,6 +224,10 @@ function finishWorkflow(context: ApplyContext, task: TaskEntry, record: Workflow
   // Like a task, a workflow that was asked to stop still succeeds if all its members did.
   const isIncomplete = succeeded === 0 || failed + cancelled + skipped > 0;
   if (isStopped && isIncomplete) {
+    // The rollback of an array must know whether the stop has interrupted any work.
+    const wasInterrupted = stop.outcome === 'cancelled' && tally.ran > 0;
+    if (wasInterrupted && hasRule(context.state, 'rollbacksAfterFailFast'))
+      changeLinks(context, task, { hasRunElsewhere: true });
     finishAs(context, task, stop, tally);
     return;
   }

@@ -10,6 +10,7 @@
  * Reasons: docs/decisions/attempts.md.
  */
 
+import { needsNewerWorker } from '../../model/features.js';
 import { PLACEMENT_OPTIONS, type Resources, type Task, type TaskSpec } from '../../model/model.js';
 import { type FailureRate, variantOf } from '../../model/node.js';
 import type { Requirements } from '../state/entries.js';
@@ -50,6 +51,9 @@ type AnyTask = Task | TaskSpec | Requirements;
 const isClosedByRollout = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
   node.instance != null && 'status' in task && findRolloutExclusion(state, task, node) !== null;
 
+const isTooOldFor = (node: NodeEntry, task: AnyTask): boolean =>
+  'status' in task && needsNewerWorker(task, node);
+
 /** Whether the task has failed on this node, and so uses it only if no other node is free. */
 export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
   task.status.attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
@@ -57,6 +61,7 @@ export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
   if (isClosedByRollout(state, task, node)) return true;
+  if (isTooOldFor(node, task)) return true;
   const penalty = getPenalty(task, node);
   if (penalty === 0) return false;
 
@@ -195,6 +200,7 @@ const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): bool
 
 /** Whether the task fits once the node's jobs have ended. Its instances stay. */
 export const couldRun = ({ services }: ClusterState, node: NodeEntry, task: AnyTask): boolean =>
+  !isTooOldFor(node, task) &&
   canPlace(node, task, services.instances.size > 0 ? getInstanceLoad(node) : NO_LOAD);
 
 const withResources = ({ run, options }: Requirements, resources: Resources): Requirements => ({

@@ -4,10 +4,12 @@
  * task.
  */
 
+import { hasBegun, hasHistory } from '../../model/attempts.js';
 import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/history.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { compressedBytes } from '../../model/payload-size.js';
+import { hasIrreversibleWork } from '../../model/undo.js';
 import { findRow, headerOf, readEntry, readRow, readRowName } from '../state/history/records.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { findTaskOrRemains, listMembers, type Reader, resultView } from './workflows.js';
@@ -73,9 +75,20 @@ export function* listChildFailures(
       error,
       // Leave out the stack frames and the members of each error.
       errors: errors.map(({ frames, members, ...fields }) => fields),
+      needsUndo: child !== null && isLeftToParent(child),
     };
     yield { position: [index], result: hadSucceeded ? null : result };
   }
+}
+
+/** Whether a child that has not succeeded in time may have done work that it does not undo itself. */
+function isLeftToParent(child: Task): boolean {
+  const { state, history, attempts } = child.status;
+  if (state === 'succeeded' || hasIrreversibleWork(child)) return true;
+  if (history?.undo !== undefined) return false;
+
+  // A worker can be lost before it has reported the start.
+  return hasHistory(child) || attempts.some((run) => hasBegun(run) || run.outcome === 'lost');
 }
 
 /** How many names of signals are searched, beginning with the newest. */

@@ -14,6 +14,7 @@
  */
 
 import { isFailure } from '../../model/attempts.js';
+import { needsNewerWorker } from '../../model/features.js';
 import type { NodeId } from '../../model/ids.js';
 import { type Attempt, handlerOf, type Task, type TaskSpec } from '../../model/model.js';
 import { variantOf } from '../../model/node.js';
@@ -96,7 +97,9 @@ const wasRejectedBy = ({ status }: PlannedTask, node: NodeEntry): boolean =>
 
 /** Whether the worker could run the task, now or when a slot becomes free. null means any task. */
 const couldRun = (node: NodeEntry, task: PlannedTask | null): boolean =>
-  !node.stopping && (task === null || (canEverFit(node, task) && !wasRejectedBy(task, node)));
+  !node.stopping &&
+  (task === null ||
+    (canEverFit(node, task) && !wasRejectedBy(task, node) && !needsNewerWorker(task, node)));
 
 /** Whether an old worker of the service still takes tasks, and could run this task. */
 export function hasOldWorker(state: ClusterState, service: Service, task: PlannedTask | null) {

@@ -245,6 +245,7 @@ function failMissingDependencies({ records, tasks }: Context): void {
   const needed = new Set<TaskId>();
   for (const task of tasks.unfinished.values()) {
     const { links } = task.own;
+    if (links?.skipsDependencies) continue;
     for (const dependency of links?.dependsOn ?? []) needed.add(dependencyId(dependency));
     if (links?.joined !== undefined) needed.add(links.joined);
   }

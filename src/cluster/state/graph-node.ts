@@ -48,6 +48,7 @@ export interface GraphNode {
   skipped: number;
   fired: number;
   aborted: number;
+  interrupted: number;
   /** Whether one of the task's conditions requires a dependency to fail. */
   needsFailure: boolean;
   /**
@@ -158,6 +159,7 @@ export const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): 
   skipped: 0,
   fired: 0,
   aborted: 0,
+  interrupted: 0,
   needsFailure: false,
   survivedStopLevel: 0,
   readyAt: 0,
@@ -192,11 +194,13 @@ export const isOpenEdge = ({ target: { end } }: Edge): boolean => end === null |
  * - skipped: The dependency was skipped, so the dependent task will be skipped too.
  * - fired: The task needs the dependency to fail, and the dependency has failed.
  * - aborted: The task needs the dependency to fail, but the dependency was cancelled.
+ * - interrupted: The same for `ranAndFailed`, if the dependency had begun its work.
  */
 export function getEdgeState({ node, target: { end }, on }: Edge) {
   if (end === null) return null;
   if (isMet(on, end)) return needsFailure(on) ? 'fired' : null;
   if (on === 'failed' && end.outcome === 'cancelled') return 'aborted';
+  if (on === 'ranAndFailed' && end.outcome === 'cancelled' && end.hasRun) return 'interrupted';
   // A failure that has not happened breaks nothing, because another edge may still fire.
   if (needsFailure(on)) return null;
   if (end.outcome === 'skipped') return 'skipped';
@@ -223,8 +227,11 @@ export function getStop({ parent, survivedStopLevel }: GraphNode): Stop | null {
  * Whether the node will be skipped once its dependencies have ended. A dependency that `failFast`
  * has cancelled counts as a failure.
  */
-function isSkipped({ skipped, needsFailure, fired, aborted, parent }: GraphNode): boolean {
-  const isAborted = aborted > 0 && parent?.record.stop?.level === STOP_LEVELS.failFast;
+function isSkipped(node: GraphNode): boolean {
+  const { skipped, needsFailure, fired, aborted, interrupted, parent } = node;
+  const stop = parent?.record.stop;
+  const cancelled = aborted + (stop?.runsRollbacks ? interrupted : 0);
+  const isAborted = cancelled > 0 && stop?.level === STOP_LEVELS.failFast;
   return skipped > 0 || (needsFailure && fired === 0 && !isAborted);
 }
 

@@ -38,6 +38,7 @@ import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../m
 import { addToSum, getOrCreate } from '../../model/multimap.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule, type Versioned } from '../../model/versions.js';
 import {
   conditionOf,
   dependencyId,
@@ -261,7 +262,7 @@ export class TaskGraph {
     node.graceUntil = task.status.retriedAt + RETRY_GRACE_MS;
     this.nodes.set(id, node);
 
-    for (const dependency of links.dependsOn)
+    for (const dependency of links.skipsDependencies ? [] : links.dependsOn)
       this.#addDependency(node, dependencyId(dependency), conditionOf(dependency), findEnded);
     this.#copyFromTask(node, task, findEnded);
 
@@ -296,8 +297,8 @@ export class TaskGraph {
   }
 
   /** Called whenever a task finishes. PERF: without any links, this costs only two comparisons. */
-  onFinished(task: Task): void {
-    if (task.own.links !== null) this.#remove(task);
+  onFinished(task: Task, state: Versioned): void {
+    if (task.own.links !== null) this.#remove(task, state);
     if (this.targets.size > 0) this.setEnd(task.id, task);
   }
 
@@ -466,7 +467,7 @@ export class TaskGraph {
     if (node.joined !== null) this.#removeEdge(node.joined);
   }
 
-  #remove(task: Task): void {
+  #remove(task: Task, state: Versioned): void {
     const { id } = task;
     const node = this.nodes.get(id) as GraphNode;
     if (node.open > 0) this.addEarlyEnd(toEarlyEnd(node, node.edges.filter(isOpenEdge)));
@@ -483,11 +484,11 @@ export class TaskGraph {
     parent.members.delete(node);
     if (node.isActive) parent.active--;
     if (hasMaxParallel(parent)) this.#updateAdmission(parent, node);
-    this.#countEndedMember(parent, task);
+    this.#countEndedMember(parent, task, state);
   }
 
   /** Adds a member's outcome to its workflow, and stops the workflow if `failFast` demands that. */
-  #countEndedMember(parent: WorkflowEntry, task: Task): void {
+  #countEndedMember(parent: WorkflowEntry, task: Task, state: Versioned): void {
     const { record } = parent;
     const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]++;
@@ -507,7 +508,10 @@ export class TaskGraph {
     if (hasFailedByItself && parent.spec?.failFast && record.stop === null) {
       const reason = `task ${cause} has failed, and ${record.id} has failFast`;
       const stop: Stop = { outcome: 'cancelled', cause, reason, level: STOP_LEVELS.failFast };
-      this.update(parent, { stop, retry: null });
+      const rollbacks = hasRule(state, 'rollbacksAfterFailFast') && {
+        runsRollbacks: true as const,
+      };
+      this.update(parent, { stop: { ...stop, ...rollbacks }, retry: null });
     }
   }
 

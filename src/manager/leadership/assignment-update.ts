@@ -24,6 +24,7 @@ import { EMPTY_MAP } from '../../model/options/types.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
 import { getGroupLimits, queueOf } from '../../model/queue.js';
 import { paceOf, toTokenBucket } from '../../model/rate.js';
+import { hasRule } from '../../model/versions.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { countCharacters, measureJson } from '../shared/json-size.js';
@@ -98,6 +99,8 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const stepKey = getStepKey(reader.state, task);
   if (stepKey !== task.id) Object.assign(assignment, { stepKey });
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
+  if (hasRule(reader.state, 'irreversibleSteps'))
+    Object.assign(assignment, { allowsIrreversible: true });
 
   const { history: header, state } = task.status;
   Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });

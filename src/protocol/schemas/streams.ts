@@ -96,6 +96,9 @@ const OptionalFields = {
   stepKey: Type.String({
     description: "The prefix of the keys of the task's steps. Default: `taskId`",
   }),
+  allowsIrreversible: Type.Boolean({
+    description: 'Whether the cluster version allows irreversible steps. Only set for handlers',
+  }),
   streamLength: Type.Integer({
     description: "How many chunks and resets the task's stream has had. Only set for handlers",
   }),

@@ -445,6 +445,8 @@ export interface Assignment extends RunOptions {
   readonly stepKey?: string;
   /** The length of the task's stream so far. Only set for handlers. */
   readonly streamLength?: number;
+  /** Set for a handler if the cluster version allows irreversible steps. */
+  readonly allowsIrreversible?: boolean;
   /** The backoff for the steps of a handler. Missing if the task has the default backoff. */
   readonly backoff?: TaskSpecOptions['backoff'];
   /** Set if the task's service or schedule belongs to an application. */

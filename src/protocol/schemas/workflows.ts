@@ -251,6 +251,12 @@ export const DependencyResultSchema = Type.Object({
   output: Type.String(),
   error: Nullable(Type.String()),
   errors: Type.Optional(ErrorChainSchema),
+  needsUndo: Type.Optional(
+    Type.Boolean({
+      description:
+        'Only with `failedChildren`: the child has begun, and does not undo its own work',
+    }),
+  ),
 });
 
 const Cursor = Nullable(Type.String());

@@ -49,6 +49,7 @@ export type ReasonCode =
   | 'programsNotAllowed'
   | 'noContainers'
   | 'thirdPartyWorker'
+  | 'workerOutdated'
   | 'grantMissing'
   | 'otherNode'
   | 'secretMissing'

@@ -9,6 +9,7 @@ import { findRolloutExclusion, type RolloutExclusion } from '../../cluster/queri
 import type { Requirements } from '../../cluster/state/entries.js';
 import { listMissingFiles } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { needsNewerWorker } from '../../model/features.js';
 import { listReservedAgainst } from '../room/reserved-capacity.js';
 import type { ExplainContext } from './context.js';
 import {
@@ -65,6 +66,11 @@ const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
     'its version is on probation and has failed a task of this handler, so it gets one task at a time, with a pause after each failure',
 };
 
+const OUTDATED: Reason = {
+  code: 'workerOutdated',
+  detail: 'its worker is of 0.12.0, and the task has an irreversible step: upgrade that worker',
+};
+
 /** Returns a verdict for every node, beginning with the nodes that have the fewest obstacles. */
 export function judgeNodes(
   state: ClusterState,
@@ -97,7 +103,8 @@ function judge(
   if (obstacle !== null) reasons.push(obstacle);
 
   const exclusion = findRolloutExclusion(state, task, node);
-  if (exclusion !== null)
+  if (needsNewerWorker(task, node)) reasons.push(OUTDATED);
+  else if (exclusion !== null)
     reasons.push({ code: 'rolloutInProgress', detail: ROLLOUT_DETAILS[exclusion.cause] });
   else if (keepsLastAttempt(state, task, node)) reasons.push(KEEPS_LAST_ATTEMPT);
   else if (excludesNode(state, task, node))

@@ -139,10 +139,10 @@ function toVariables(
   ]);
 }
 
-async function* readPages(read: ResultReader | undefined, decode: (page: unknown) => void) {
+export async function* readPages(read: ResultReader | undefined, decode?: (page: unknown) => void) {
   let page = await read?.(null);
   while (page !== undefined) {
-    decode(page);
+    decode?.(page);
     yield page.results;
     page = page.cursor === null ? undefined : await read?.(page.cursor);
   }

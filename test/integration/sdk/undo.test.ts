@@ -2,37 +2,15 @@
 import pLimit from 'p-limit';
 import {
   type HandlerContext,
-  NonRetryableError,
+  RetryAfterError,
   SkipError,
   withMiddleware,
 } from '../../../src/index.js';
 import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { hang, ONCE, raise, START, start } from '../../unit/sdk/step-cluster.js';
-
-const refuse = raise(new NonRetryableError('refused'));
-
-/** Like `start`, with steps that log their name, and whose undos log it with a minus sign. */
-async function startSaga(t: Test, options?: Parameters<typeof start>[1]) {
-  const story = await start(t, options);
-  const { cluster, client, log, effect } = story;
-  /** The undos that fail for good. */
-  const broken = new Set<string>();
-
-  const undo = (name: string) => () => (broken.has(name) ? refuse() : log.push(`-${name}`));
-  const work = ({ step }: HandlerContext, name: string) =>
-    step(name, effect(name), { undo: undo(name) });
-
-  /** Lets time pass, and returns the task's state together with that of its undoing. */
-  const stateAfter = async (duration: string, id = 'main') => {
-    await cluster.advance(duration);
-    const task = await client.getTask(id);
-    return [task.state, task.undo];
-  };
-  const getError = async (id = 'main') => (await client.getTask(id)).result?.error;
-  return { ...story, broken, undo, work, stateAfter, getError };
-}
+import { hang, ONCE, raise, START } from '../../unit/sdk/step-cluster.js';
+import { refuse, startSaga } from './saga-cluster.js';
 
 t.test('a task that fails for good is undone, and the last step comes first', async (t) => {
   const { client, log, submit, stateAfter, getError } = await startSaga(t);
@@ -128,13 +106,17 @@ t.test('a cancelled task with a bug is undone without using up its attempts', as
   t.same(log, ['hold', '-hold']);
 });
 
-t.test("an application's own InvalidInputError is an ordinary failure", async (t) => {
-  const { submit, undo, stateAfter } = await startSaga(t);
-  const error = Object.assign(new Error('no such street'), { name: 'InvalidInputError' });
-  await submit((_, { step }) => step('ship', raise(error), { undo: undo('ship') }));
+for (const fields of [{ name: 'InvalidInputError' }, { code: 'invalidInput' }])
+  t.test(
+    `an application's own error with ${JSON.stringify(fields)} is an ordinary failure`,
+    async (t) => {
+      const { submit, undo, stateAfter } = await startSaga(t);
+      const error = Object.assign(new Error('no such street'), fields);
+      await submit((_, { step }) => step('ship', raise(error), { undo: undo('ship') }));
 
-  t.same(await stateAfter('1m'), ['failed', 'done']);
-});
+      t.same(await stateAfter('1m'), ['failed', 'done']);
+    },
+  );
 
 t.test('a replay that throws before it reaches an undo uses the remaining attempts', async (t) => {
   const { client, log, submit, work, stateAfter, getError } = await startSaga(t);
@@ -193,10 +175,11 @@ t.test('an undo waits for a long backoff, and a cancel changes nothing', async (
     async (_, context) => {
       await work(context, 'a');
       await context.step('b', refuse, {
-        undo: (_, { attempt }) => (attempt < 3 ? raise(new Error('503'))() : log.push('-b')),
+        undo: (_, { attempt }) =>
+          attempt < 3 ? raise(new RetryAfterError('503', '1h'))() : log.push('-b'),
       });
     },
-    { backoff: { delay: '1h', jitter: 0 }, deadline: START + 60_000 },
+    { deadline: START + 60_000 },
   );
 
   t.same(await stateAfter('1m'), ['pending', 'running']);
@@ -428,11 +411,12 @@ t.test(
     hasInsurance = false;
     t.same(await stateAfter('2h'), ['failed', 'outstanding']);
     t.match(await getError(), containing("no longer reaches 'insure'"));
+    t.same(log, ['charge', 'insure', '-charge'], 'the refund does not wait for the missing undo');
 
     hasInsurance = true;
     await client.retry('main');
     t.same(await stateAfter('1m'), ['failed', 'done']);
-    t.same(log, ['charge', 'insure', '-insure', '-charge']);
+    t.same(log, ['charge', 'insure', '-charge', '-insure']);
   },
 );
 

@@ -27,6 +27,7 @@ const STORED_NAMES: readonly StoredNames[] = [
   {
     list: APPENDED_KINDS,
     version9: 'begin step failure backoff sleep wait children undoable undone note',
+    later: { irreversible: 'irreversibleSteps', irreversibleDone: 'irreversibleSteps' },
   },
   { list: TASK_KINDS, version9: 'job workflow instance rollout backup' },
   {

@@ -274,6 +274,25 @@ t.test(
   },
 );
 
+for (const [what, array] of [
+  ['a member', {}],
+  ['an array', { array: { from: 1, to: 2 } }],
+] as const)
+  t.test(`failFast runs the rollback of ${what} only if that had started`, async (t) => {
+    const { failing, submit, statesAfterMinute } = await start(t);
+    failing.add('w:lint');
+    const members = [
+      { id: 'lint', seconds: 1 },
+      { id: 'migrate', seconds: 5, ...array },
+      { id: 'deploy', delay: '1h', ...array },
+      { id: 'migrateBack', dependsOn: [on('migrate', 'ranAndFailed')] },
+      { id: 'deployBack', dependsOn: [on('deploy', 'ranAndFailed')] },
+    ];
+    await submit('w', members, { failFast: true });
+
+    t.equal(await statesAfterMinute('w'), 'failed failed cancelled cancelled succeeded skipped');
+  });
+
 for (const force of [false, true])
   t.test(`a cancel runs the cleanup unless it is forced (force: ${force})`, async (t) => {
     const { cluster, client, started, submit, statesAfterMinute } = await start(t);

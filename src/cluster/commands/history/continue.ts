@@ -44,6 +44,8 @@ export function continueAsNew(context: ApplyContext, task: TaskEntry, index: num
   append(context, task, { entry: { kind: 'note', name: '', payload }, at: context.state.nowMs });
   // The task has made progress, so its lost attempts so far no longer count against its limit.
   changeHeader(context, task, { lostBefore: task.status.lostAttempts });
+  // A later undoing must not make the task look as if none of its work had stayed.
+  if (header.irreversible === 'done') changeHeader(context, task, { irreversible: 'done' });
   if (header.isCancelled) cancelHistory(context, task);
 
   for (const signal of signals) keepSignal(context, task, signal);

@@ -4,28 +4,38 @@
  * bulk retry leaves a child out if one of its ancestors has given up on it.
  *
  * The search goes up from the child, and asks each parent whether it still waits for the task below
- * it, or would wait again after a plain retry. The search ends early at a task whose parent need
- * not wait for it: a task with `allowFailure`, or a task whose retry only undoes it.
+ * it, or would wait again after a plain retry. A parent need not wait for a task with `allowFailure`,
+ * so above such a task, the search only asks whether an ancestor has discarded its work. A task whose
+ * retry only undoes it needs no search.
  *
  * Rules: docs/reference/step-rules.md#children-in-a-bulk-retry.
  */
 
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import { hasUndoBegun } from '../../../model/undo.js';
+import { getUndoState, hasUndoBegun } from '../../../model/undo.js';
+import { hasRule } from '../../../model/versions.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
 import { findRetryObstacle, isPastDeadline, listReopenedChildren } from './reopen.js';
 import { isCancelled } from './waits.js';
+
+type Retry = 'plain' | 'fresh' | null;
+
+export interface WorkflowToCheck {
+  readonly id: TaskId;
+  /** Whether the task that is retried has `allowFailure`. */
+  readonly isOptional: boolean;
+}
 
 /**
  * The workflow through which a parent may have given up on this finished task. Returns null if the
  * task may be retried whatever its ancestors have done.
  */
-export function findWorkflowToCheck(task: Task, fresh: boolean): TaskId | null {
+export function findWorkflowToCheck(task: Task, fresh: boolean): WorkflowToCheck | null {
   const { links } = task.own;
-  if (links?.owner !== undefined) return task.id;
-  if (links?.parent === undefined || task.options.allowFailure) return null;
-  return !fresh && hasUndoBegun(task) ? null : links.parent;
+  if (links?.owner !== undefined) return { id: task.id, isOptional: false };
+  if (links?.parent === undefined || (!fresh && hasUndoBegun(task))) return null;
+  return { id: links.parent, isOptional: task.options.allowFailure };
 }
 
 /**
@@ -35,27 +45,45 @@ export function findWorkflowToCheck(task: Task, fresh: boolean): TaskId | null {
  */
 export function findAncestorThatGaveUp(
   reader: Reader,
-  firstWorkflowId: TaskId,
-  getRetry: (id: TaskId) => 'plain' | 'fresh' | null = () => null,
+  first: WorkflowToCheck,
+  getRetry: (id: TaskId) => Retry = () => null,
 ): TaskId | null {
-  let workflow = findTaskOrRemains(reader, firstWorkflowId);
+  let workflow = findTaskOrRemains(reader, first.id);
+  let { isOptional } = first;
 
   while (workflow?.own.links?.owner !== undefined) {
+    if (isOptional && !hasRule(reader.state, 'undoingCoversAllowedFailures')) return null;
     const parentId = workflow.own.links.owner;
     const parent = findTaskOrRemains(reader, parentId);
-    const header = parent?.status.history;
-    // A parent gets a new history from `continueAsNew` or `fresh`, or if its id is used again.
-    if (!parent || !header || header.since > workflow.submitted.revision) return parentId;
+    if (parent === null) return isOptional ? null : parentId;
 
-    const retry = getRetry(parentId);
-    const staysCancelled = parent.status.state === 'cancelled' && retry === null;
-    if (retry === 'fresh' || staysCancelled) return parentId;
-    if (!waitsFor(reader, parent, workflow.id)) return parentId;
+    const hasGivenUp = isOptional
+      ? hasDiscardedWork(parent, workflow)
+      : hasStoppedWaiting(reader, parent, workflow, getRetry(parentId));
+    if (hasGivenUp) return parentId;
 
-    const nextId = parent.options.allowFailure ? undefined : parent.own.links?.parent;
+    isOptional ||= parent.options.allowFailure;
+    const nextId = parent.own.links?.parent;
     workflow = nextId === undefined ? null : findTaskOrRemains(reader, nextId);
   }
   return null;
+}
+
+/** A parent gets a new history from `continueAsNew` or `fresh`, or if its id is used again. */
+const hasNewHistory = ({ status: { history } }: Task, workflow: Task): boolean =>
+  history === null || history.since > workflow.submitted.revision;
+
+function hasStoppedWaiting(reader: Reader, parent: Task, workflow: Task, retry: Retry): boolean {
+  if (hasNewHistory(parent, workflow)) return true;
+  const staysCancelled = parent.status.state === 'cancelled' && retry === null;
+  if (retry === 'fresh' || staysCancelled) return true;
+  return !waitsFor(reader, parent, workflow.id);
+}
+
+/** Whether the parent is undone or being undone, or has started afresh, as it may after an undoing. */
+function hasDiscardedWork(parent: Task, workflow: Task): boolean {
+  if (hasNewHistory(parent, workflow)) return parent.status.retriedAt > workflow.submitted.at;
+  return hasUndoBegun(parent) || getUndoState(parent) === 'running';
 }
 
 /** The reason for leaving a child out, followed by advice. `ancestorId` may be kept secret. */

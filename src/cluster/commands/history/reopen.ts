@@ -16,7 +16,7 @@ import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
-import { hasUndoBegun, isRepairable } from '../../../model/undo.js';
+import { hasIrreversibleWork, hasUndoBegun, isRepairable } from '../../../model/undo.js';
 import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
@@ -119,6 +119,8 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
   const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 
+  if (header.undo?.phase === 'done' && hasIrreversibleWork(task))
+    return `the steps after its irreversible step have been undone. ${advice}`;
   if (header.undo?.phase === 'done') return `it has been undone. ${advice}`;
   if (hasUndoBegun(task)) return null;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')

@@ -8,11 +8,14 @@ import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.j
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/history.js';
 import { compressedBytes } from '../../../model/payload-size.js';
 import { type HistoryTables, signalKey } from '../../../model/stored-history.js';
+import { hasUndoBegun } from '../../../model/undo.js';
+import { hasRule } from '../../../model/versions.js';
 import { findTask } from '../../queries/views.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
 import { plainBytes } from '../../state/history/value-bytes.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { fitsHistory, hasRoomForSignal } from './limits.js';
+import { readEnding } from './undo.js';
 import { endWait } from './waits.js';
 
 /** Passes a signal to the oldest wait for its name, or keeps the signal for a future wait. */
@@ -32,6 +35,9 @@ export function signal(context: ApplyContext, command: CommandOf<'signal'>): Out
   // A closing task has its outcome already, and only waits for its children to stop.
   if (task === undefined || closing !== null)
     return { code: 'taskFinished', taskId, state: (closing ?? found.status).state };
+  // An `undo` cannot wait, so the handler would never get the signal.
+  if (hasUndoBegun(task) && hasRule(state, 'undoingCountsAsEnded'))
+    return { code: 'taskFinished', taskId, state: readEnding(context, task).state };
 
   const reason = deliverOrKeep(context, task, command);
   if (reason !== null) return { code: 'signalRejected', taskId, reason };

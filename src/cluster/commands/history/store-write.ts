@@ -32,7 +32,7 @@ import { countStepTry, isPostponement } from '../tries.js';
 import { noteAbortedChild } from './aborted-steps.js';
 import { fitsHistory } from './limits.js';
 import { measureStreamGrowth, storeSegments } from './stream.js';
-import { noteUndoEntry } from './undo.js';
+import { noteIrreversibleWork, noteUndoEntry } from './undo.js';
 import { append, isCancelled, openWait } from './waits.js';
 
 export type Write = HistoryWrite<TaskTemplate>;
@@ -171,6 +171,12 @@ function applyEntryEffects(
     case 'undoable':
     case 'undone':
       noteUndoEntry(context, task, sent.kind);
+      break;
+    case 'irreversible':
+      changeHeader(context, task, { irreversible: headerBefore.irreversible ?? 'begun' });
+      break;
+    case 'irreversibleDone':
+      noteIrreversibleWork(context, task);
       break;
     default: {
       // A step can ask that its whole queue or group waits as long as the step does.

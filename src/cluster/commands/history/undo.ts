@@ -1,7 +1,7 @@
 /*
  * Suppose that a handler charges a card in a step with an `undo`, and then fails. Only the managers
  * know whether the task will run again, so they decide when the money is refunded. The field `undo`
- * of the history's header goes through these phases, and never goes back:
+ * of the history's header goes through these phases:
  *
  *   declared   A step with an `undo` has begun. The task may still succeed.
  *   begun      The task would have finished without success, and its children have stopped. It runs
@@ -11,11 +11,14 @@
  * When the phase is `done`, the task finishes in the way that it would have finished before. If the
  * task finishes in the phase `begun`, its undoing is outstanding, and a retry continues the undoing.
  *
+ * When an irreversible step succeeds, the steps so far can no longer be undone. The field is then
+ * removed, until a later step declares an `undo`.
+ *
  * Rules: docs/reference/step-rules.md#undoing. Reasons: docs/decisions/steps.md.
  */
 
 import { invariant } from '../../../model/invariant.js';
-import type { AttemptResult, FinishedState } from '../../../model/model.js';
+import type { AttemptResult, FinishedState, Task } from '../../../model/model.js';
 import { UNDO_FAILED } from '../../../model/undo.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHeader, headerOf, putRow, readEntry } from '../../state/history/records.js';
@@ -78,10 +81,25 @@ export function noteUndoEntry(
     changeHeader(context, task, { undo: { ...undo, phase: 'done' } });
 }
 
+/** Called for a worker's entry of the kind `irreversibleDone`. */
+export function noteIrreversibleWork(context: ApplyContext, task: TaskEntry): void {
+  const { undo: _, ...header } = headerOf(task);
+  changeTask(context, task, { history: { ...header, irreversible: 'done' } });
+}
+
 /** A forced cancel undoes nothing. A retry removes this mark again. */
 export function setForced(context: ApplyContext, task: TaskEntry, isForced: boolean): void {
   const { undo } = headerOf(task);
   if (undo?.phase === 'declared') changeHeader(context, task, { undo: { ...undo, isForced } });
+}
+
+/** How a task whose undoing has begun will finish, if all its undos succeed. */
+export function readEnding(context: ApplyContext, task: Task): Ending {
+  const header = headerOf(task);
+  const { undo } = header;
+  const ending = undo && 'index' in undo && readEntry(context, header, undo.index).ending;
+  invariant(!!ending, 'an undoing has the ending that caused it', task.id);
+  return JSON.parse(ending) as Ending;
 }
 
 /** How a task finishes whose undoing has begun. `state` and `result` are those of its last run. */
@@ -91,13 +109,9 @@ export function endUndoing(
   state: FinishedState,
   result: AttemptResult,
 ): { readonly state: FinishedState; readonly result: AttemptResult } {
-  const header = headerOf(task);
-  const { undo } = header;
-  const ending = undo && 'index' in undo && readEntry(context, header, undo.index).ending;
-  invariant(!!ending, 'an undoing has the ending that caused it', task.id);
-
-  const { state: endedAs, ...failure } = JSON.parse(ending) as Ending;
-  if (undo.phase === 'done') return { state: endedAs, result: { ...result, ...failure } };
+  const { state: endedAs, ...failure } = readEnding(context, task);
+  if (headerOf(task).undo?.phase === 'done')
+    return { state: endedAs, result: { ...result, ...failure } };
 
   const message = `${result.error}. The undoing began after: ${failure.error}`;
   const errors = [{ name: 'UndoError', message, code: UNDO_FAILED }, ...result.errors];

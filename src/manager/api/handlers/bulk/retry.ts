@@ -6,10 +6,12 @@
  * example is a child on which an ancestor has given up (cluster/commands/history/given-up.ts).
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import {
   describeGivenUp,
   findAncestorThatGaveUp,
   findWorkflowToCheck,
+  type WorkflowToCheck,
 } from '../../../../cluster/commands/history/given-up.js';
 import { checkTaskItself, rejected } from '../../../../cluster/commands/retry-checks.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
@@ -48,7 +50,7 @@ interface Found {
   /** The task's queue and group, or null unless that group runs its tasks in order. */
   readonly orderedGroup: string | null;
   /** The workflow through which a parent may have given up on the task, or null. */
-  readonly workflowId: TaskId | null;
+  readonly workflow: WorkflowToCheck | null;
   /** Why the task cannot be retried, whatever its ancestors have done, or null. */
   readonly ownRefusal: Refusal | null;
   readonly options: Options;
@@ -82,7 +84,7 @@ export const planRetry = (requested: Options): Planner =>
         queuedSeq,
         bytes: taskBytes(task),
         orderedGroup,
-        workflowId: findWorkflowToCheck(task, options.fresh === true),
+        workflow: findWorkflowToCheck(task, options.fresh === true),
         ownRefusal: findOwnRefusal(selection, rightsReader, task, options),
         options,
       });
@@ -153,20 +155,20 @@ function createAncestorCheck(
   };
   // PERF: siblings are checked one after another, so remembering one workflow is enough.
   let last: {
-    workflowId: TaskId;
+    workflow: WorkflowToCheck;
     revision: number;
     gaveUp: boolean;
     shownId: TaskId | null;
   } | null = null;
 
-  return ({ id, workflowId }) => {
-    if (workflowId === null) return null;
+  return ({ id, workflow }) => {
+    if (workflow === null) return null;
     const { revision } = selection.replica.state;
-    if (last?.workflowId !== workflowId || last.revision !== revision) {
-      const ancestorId = findAncestorThatGaveUp(createReader(selection), workflowId, getRetry);
+    if (last?.revision !== revision || !isDeepStrictEqual(last.workflow, workflow)) {
+      const ancestorId = findAncestorThatGaveUp(createReader(selection), workflow, getRetry);
       const ancestor = ancestorId && selection.find(ancestorId);
       const shownId = ancestor && canSee(selection.query.scope, ancestor) ? ancestorId : null;
-      last = { workflowId, revision, gaveUp: ancestorId !== null, shownId };
+      last = { workflow, revision, gaveUp: ancestorId !== null, shownId };
     }
 
     if (!last.gaveUp) return null;
@@ -186,7 +188,7 @@ async function* findLeftOut(
     if (refusal !== null) leftOut.set(task.id, refusal);
 
     const isLastSibling =
-      task.workflowId !== null && task.workflowId !== sorted[index + 1]?.workflowId;
+      task.workflow !== null && !isDeepStrictEqual(task.workflow, sorted[index + 1]?.workflow);
     if (isLastSibling && ++workflows % WORKFLOWS_PER_PAGE === 0) yield;
   }
   return leftOut;
@@ -201,7 +203,7 @@ function* listTargets(
   // tasks of that group are rejected too, so that they do not overtake it.
   const blocked = new Map<string | null, QuorateError>();
   for (const task of sorted) {
-    const { id, queuedSeq, bytes, orderedGroup, workflowId, options } = task;
+    const { id, queuedSeq, bytes, orderedGroup, workflow, options } = task;
     yield {
       id,
       bytes,
@@ -215,7 +217,7 @@ function* listTargets(
         const refusal = checkAncestors(task);
         if (refusal !== null) return new QuorateError(refusal.code, refusal.message);
 
-        const unlessGivenUp = workflowId !== null;
+        const unlessGivenUp = workflow !== null;
         return (
           blocked.get(orderedGroup) ?? {
             type: 'retry',

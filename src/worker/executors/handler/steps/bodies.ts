@@ -47,8 +47,10 @@ interface Run {
   isEnding(): boolean;
   isCancelled(): boolean;
   hasUnstoredNotes(): boolean;
-  /** Returns false while the step's `undoable` entry has yet to be stored (undos.ts). */
+  /** Returns false while the step's `undoable` or `irreversible` entry has yet to be stored (undos.ts). */
   declareUndo(call: Call): boolean;
+  /** Whether the handler has failed for good, and the task will be undone. */
+  isUndoingDue(): boolean;
   append(call: Call, fields: Omit<NewEntry, 'name'>): void;
   note(note: Note, name: string): void;
   abort(error: unknown): void;
@@ -124,6 +126,15 @@ export class Bodies {
     return attempt > 1 && attempt >= policy.maxAttempts;
   }
 
+  /**
+   * Whether a step that has had a try gets no further try. Suppose that one step of a `Promise.all`
+   * has failed for good. The refund must not wait for hours until the other steps have run out of
+   * tries, because their work would be undone anyway.
+   */
+  isGivenUp({ key, isCancellable }: Call): boolean {
+    return isCancellable && this.#run.isUndoingDue() && this.#replay.calls.has(key);
+  }
+
   #hasBegun({ name, step, isCancellable }: Call): boolean {
     if (isCancellable && this.#replay.hadBegunAtCancel(name)) return true;
     return this.#replay.hasBegun(step?.beginsAt ?? 0, isCancellable);
@@ -187,6 +198,10 @@ export class Bodies {
     for (const call of this.due) {
       if (this.#run.isEnding()) return;
       const waitsForCancel = isCancelDelayed && call.isCancellable;
+      if (this.isGivenUp(call)) {
+        this.backoffs.delete(call);
+        continue;
+      }
       if (waitsForCancel || this.#isLeftToOthers(call)) continue;
 
       const step = call.step as Step;
@@ -241,7 +256,7 @@ export class Bodies {
     };
   }
 
-  async #runBody(call: Call, { body, policy }: Step): Promise<void> {
+  async #runBody(call: Call, { body, policy, isIrreversible }: Step): Promise<void> {
     const host = this.#host;
     const { cancelWatch } = this;
     const { idempotencyKey, attempt } = this.#getTry(call);
@@ -262,15 +277,20 @@ export class Bodies {
         attempt,
         emit: stream.emit,
         get signal() {
-          if (call.isCancellable) cancelWatch.onSignalTaken(scope);
-          return host.getSignal(call.isCancellable);
+          const isCancellable = call.isCancellable && !isIrreversible;
+          if (isCancellable) cancelWatch.onSignalTaken(scope);
+          return host.getSignal(isCancellable);
         },
       });
       stream.end();
 
       // A body that made a forbidden call, or saw the stop, may have returned half of its work.
-      if (scope.isRefused || host.hasNoticedStop()) this.outcomes = 'incomplete';
-      else this.#storeValue(call, value, attempt, getElapsedMs(), scope);
+      if (scope.isRefused || host.hasNoticedStop()) {
+        this.outcomes = 'incomplete';
+      } else {
+        if (isIrreversible) this.#run.append(call, { kind: 'irreversibleDone' });
+        this.#storeValue(call, value, attempt, getElapsedMs(), scope);
+      }
     } catch (error) {
       stream.end();
       if (this.#run.isEnding()) {
@@ -310,7 +330,7 @@ export class Bodies {
   #canPostponeTask({ isAtMostOnce }: Step['policy']): boolean {
     const isOnlyOpenCall = this.#run.open.size === 1;
     const hasCancel = this.#replay.cancelIndex !== null;
-    return isOnlyOpenCall && !isAtMostOnce && !hasCancel;
+    return isOnlyOpenCall && !isAtMostOnce && !hasCancel && !this.#run.isUndoingDue();
   }
 
   #describeFailedTry(call: Call, error: unknown): Omit<NewEntry, 'name'> {

@@ -91,6 +91,7 @@ export interface Call {
   step: {
     readonly body: (context: StepContext) => unknown;
     readonly policy: RetryPolicy;
+    readonly isIrreversible?: boolean;
     /** The caller's async context, in which every try runs. */
     readonly context: AsyncResource;
     /** The body may run once a `begin` entry with at least this `seen` is stored. */

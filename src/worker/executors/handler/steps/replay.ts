@@ -140,10 +140,18 @@ export class Replay {
   readonly openAtCancel = new Map<number, ReadonlySet<string>>();
   readonly #parts = new Map<string, readonly StoredPart[]>();
   /**
-   * The steps and children with an `undo` that have begun, by name. `index` says in which order they
-   * began, and `undoKey` is the key of the step that runs the `undo`.
+   * The steps and children with an `undo` that have begun since the last irreversible step, by name.
+   * `index` says in which order they began, and `undoKey` is the key of the step that runs the `undo`.
    */
   readonly undoable = new Map<string, { readonly index: number; readonly undoKey: string }>();
+  /** Whether the managers know that the task has an irreversible step. */
+  hasIrreversibleStep = false;
+  /** The index of the last `irreversibleDone` entry, or -1. */
+  #irreversibleIndex = -1;
+  /** The irreversible steps that have succeeded, and the names that they have taken from `undoable`. */
+  readonly #keptNames = new Set<string>();
+  /** The indexes of the entries that have started children, by name. */
+  readonly childrenIndexes = new Map<string, number>();
   /** Whether the managers have started this run only to undo the task (undos.ts). */
   isUndoRun = false;
   /** The longest known await outside the steps, in milliseconds, or 0. */
@@ -212,6 +220,14 @@ export class Replay {
     return noted?.has(name) === true;
   }
 
+  /** Whether the step or children had begun when an irreversible step succeeded, and so stay. */
+  isKept(name: string): boolean {
+    const outcome = this.calls.get(toKey(name))?.outcome;
+    return (
+      this.#keptNames.has(name) || (outcome != null && outcome.index < this.#irreversibleIndex)
+    );
+  }
+
   /** The steps that have failed for good before this index, and may still have chunks. */
   listFailuresToReset(before: number): string[] {
     return [...this.#failuresToReset].flatMap(([name, index]) => (index < before ? name : []));
@@ -233,6 +249,7 @@ export class Replay {
         return this.#addBackoff(entry, index);
       case 'sleep':
       case 'children':
+        if (kind === 'children') this.childrenIndexes.set(name, index);
         this.#waits.set(index, this.#getOrAddCall(kind, entry));
         return null;
       case 'wait': {
@@ -256,6 +273,14 @@ export class Replay {
         return this.#addNote(entry, index);
       case 'undoable':
         this.#addUndoable(name, index);
+        return null;
+      case 'irreversible':
+        this.hasIrreversibleStep = true;
+        return null;
+      case 'irreversibleDone':
+        this.#irreversibleIndex = index;
+        for (const kept of [name, ...this.undoable.keys()]) this.#keptNames.add(kept);
+        this.undoable.clear();
         return null;
       case 'undoing':
         this.isUndoRun = true;

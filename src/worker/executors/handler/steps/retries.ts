@@ -20,9 +20,24 @@ export interface RetryPolicy {
   readonly backoff: { readonly delay: number; readonly maxDelay: number; readonly jitter: number };
 }
 
+/**
+ * An `undo` often calls the API whose outage has failed its task, so the options that have just
+ * proved too impatient must not apply to the `undo`. These tries take just under an hour.
+ */
+export const UNDO_POLICY: RetryPolicy = {
+  maxAttempts: 20,
+  isAtMostOnce: false,
+  backoff: { delay: 1000, maxDelay: 300_000, jitter: 0.1 },
+};
+
 /** Merges a step's options with those of its task. Throws if the options are not valid. */
 export function toRetryPolicy(task: Assignment, options: StepOptions = {}): RetryPolicy {
-  checkOptions('step', options, { maxAttempts: true, backoff: true, undo: true });
+  checkOptions('step', options, {
+    maxAttempts: true,
+    backoff: true,
+    undo: true,
+    irreversible: true,
+  });
   const { maxAttempts = task.maxStepAttempts ?? task.maxAttempts, backoff: own = {} } = options;
   if (!Number.isSafeInteger(maxAttempts) || maxAttempts < 1)
     throw new RangeError(`maxAttempts: expected a whole number from 1, got ${maxAttempts}`);

@@ -4,19 +4,18 @@ import type { Phase } from './phase.js';
 
 /**
  * Decides how a run of a handler ends (steps.ts), once no step's body is running and no write is
- * under way. `open` has the calls that have no answer yet. Returns null if the handler is still
+ * under way. `calls` has the calls that still need an answer. Returns null if the handler is still
  * busy with code outside its steps.
  */
 export function findRunEnd(
   { abortion, handlerEnd, stop }: Phase,
-  open: ReadonlyMap<string, Call>,
+  calls: readonly Call[],
   historyLength: number,
   nextInputIndex: number,
 ): RunEnd | null {
   if (abortion !== null) return abortion;
 
   // After the handler has ended, its open waits no longer matter, but its steps must still finish.
-  const calls = [...open.values()];
   const isWaiting =
     handlerEnd === null
       ? calls.some(({ isAbandoned }) => !isAbandoned)

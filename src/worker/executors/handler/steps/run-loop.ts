@@ -122,7 +122,8 @@ export class RunLoop {
   #endIfIdle(): void {
     const { bodies, sync, phase, open, replay, lastNotes } = this.#run;
     if (bodies.isRunning || sync.isBusy) return;
-    const end = findRunEnd(phase, open, sync.length, replay.nextInputIndex);
+    const calls = [...open.values()].filter((call) => !bodies.isGivenUp(call));
+    const end = findRunEnd(phase, calls, sync.length, replay.nextInputIndex);
     if (end === null) return;
 
     if (end.type === 'suspended') {

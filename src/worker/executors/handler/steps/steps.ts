@@ -154,7 +154,8 @@ export class Steps {
       isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
       isCancelled: () => this.#phase.isCancelled,
       hasUnstoredNotes: () => this.#writer.hasUnstoredNotes,
-      declareUndo: (call) => this.#undos.declare(call),
+      declareUndo: (call) => this.#undos.declareIrreversible(call) && this.#undos.declare(call),
+      isUndoingDue: () => this.#undos.isDue,
       append: (call, fields) => this.#writer.append(call, fields),
       note: (note, name) => this.#writer.note(note, name),
       abort: (error) => this.#abort(error),
@@ -213,8 +214,11 @@ export class Steps {
     return this.#call('step', name, options?.undo, (call) => {
       if (typeof body !== 'function') throw new TypeError('its body must be a function');
       const policy = toRetryPolicy(this.#host.assignment, options);
+      const isIrreversible = options?.irreversible ?? false;
+      if (typeof isIrreversible !== 'boolean')
+        throw new TypeError('irreversible must be a boolean');
       const { beginsAt } = this.#answers;
-      call.step = { body, policy, context: new AsyncResource('Step'), beginsAt };
+      call.step = { body, policy, isIrreversible, context: new AsyncResource('Step'), beginsAt };
     });
   }
 
@@ -520,8 +524,11 @@ export class Steps {
     // If the handler throws the cancel together with the error of a step that has failed after
     // the cancel (in an AggregateError), the task has failed.
     const isCancel = errors.includes(this.#phase.cancel) && !isFinal;
+    const returnsAfterCancel =
+      end.type === 'returned' && (this.#phase.isCancelled || this.#undos.wouldSkipCancel);
 
-    if (this.#phase.isCancelled && (end.type === 'returned' || isCancel))
+    if (end.type === 'threw') this.#undos.onHandlerError(end.error, isFinal);
+    if (returnsAfterCancel || (this.#phase.isCancelled && isCancel))
       this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
     else this.#phase.finish(end.type === 'threw' ? { ...end, isFinal } : end);
     this.#loop.schedule();

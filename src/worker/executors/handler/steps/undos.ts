@@ -11,15 +11,19 @@
  * 2. Each `undo` runs as a step of its own, one at a time, and the last comes first.
  * 3. The run appends `undone`, and ends. If an `undo` fails for good, the run fails instead.
  *
+ * An irreversible step appends `irreversibleDone` when it has succeeded. The `undoable` entries before
+ * that entry no longer count.
+ *
  * Like any other run, this run can be suspended or lost. The next run skips the finished undos.
  */
 import { AsyncResource } from 'node:async_hooks';
 import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
-import type { StepContext, SucceededChild, UndoContext } from '../../../../protocol/handlers.js';
+import { isRepairable } from '../../../../model/undo.js';
+import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Timer } from '../../../../shared/clock.js';
-import { codedError, NonRetryableError } from '../../errors.js';
-import { collectResults } from '../../results.js';
+import { codedError, errorToOutcome, NonRetryableError } from '../../errors.js';
+import { collectResults, readPages } from '../../results.js';
 import type { Answers } from './answers.js';
 import type { Bodies } from './bodies.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
@@ -27,7 +31,7 @@ import type { EntryWriter } from './entry-writer.js';
 import type { Phase } from './phase.js';
 import { type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
-import { toRetryPolicy } from './retries.js';
+import { UNDO_POLICY } from './retries.js';
 import { listWrappedErrors } from './stored-errors.js';
 import { isSuspension, UnansweredSteps } from './unanswered.js';
 
@@ -65,17 +69,62 @@ export class Undos {
   #hasReplayEnded = false;
   #handlerError: unknown;
   #reachTimer: Timer | null = null;
+  /** Whether the replay has had its time to reach the steps whose `undo` is due. */
+  #hasWaited = false;
+  #isIrreversibleDeclared = false;
+  #hasFailedForGood = false;
+  /** If the task has something to undo: the keys of the stored calls that this run has yet to make. */
+  readonly #unreachedKeys = new Set<string>();
 
   constructor(host: StepsHost, replay: Replay, run: Run) {
     this.#host = host;
     this.#replay = replay;
     this.#run = run;
     this.#leftSteps = new UnansweredSteps(host.clock);
+
+    for (const name of replay.undoable.keys()) this.#unreachedKeys.add(toKey(name));
+    if (replay.undoable.size > 0)
+      for (const key of replay.calls.keys()) this.#unreachedKeys.add(key);
+  }
+
+  /** Whether the handler has failed for good, and the managers will undo the task after this run. */
+  get isDue(): boolean {
+    return this.#hasFailedForGood && this.#replay.undoable.size > 0;
+  }
+
+  /**
+   * Whether a return would now skip a cancel together with stored work, as a guard does that a deploy
+   * has added. The task would succeed with a charge that has been neither completed nor undone.
+   */
+  get wouldSkipCancel(): boolean {
+    const { cancelIndex, undoable } = this.#replay;
+    return cancelIndex !== null && undoable.size > 0 && this.#unreachedKeys.size > 0;
+  }
+
+  /** The handler has thrown, in a run that does not undo its task. */
+  onHandlerError(error: unknown, isFinal: boolean): void {
+    if (!this.#run.phase.isRunning) return;
+    const { result } = errorToOutcome(error, isFinal);
+    this.#hasFailedForGood = result.nonRetryable && !isRepairable(result);
+  }
+
+  /**
+   * Tells the managers of an irreversible step, so that they keep the task from workers that would not
+   * understand the step. Returns whether the call may begin.
+   */
+  declareIrreversible(call: Call): boolean {
+    if (!call.step?.isIrreversible || this.#replay.hasIrreversibleStep) return true;
+
+    if (!this.#host.assignment.allowsIrreversible) this.#run.abort(toUpgradeError(call));
+    else if (!this.#isIrreversibleDeclared) this.#run.writer.append(call, { kind: 'irreversible' });
+    this.#isIrreversibleDeclared = true;
+    return false;
   }
 
   /** Appends the call's `undoable` entry if that is needed. Returns whether the call may begin. */
   declare(call: Call): boolean {
     if (call.undo === undefined || this.#replay.undoable.has(call.name)) return true;
+    if (this.#replay.isKept(call.name)) return true;
     if (!this.#declared.has(call.name)) this.#run.writer.append(call, { kind: 'undoable' });
     this.#declared.add(call.name);
     return false;
@@ -83,6 +132,7 @@ export class Undos {
 
   /** The handler has made a valid call. */
   onCall(call: Call): void {
+    this.#unreachedKeys.delete(call.key);
     if (call.undo === undefined) return;
     // A deploy may have added the `undo` to a step that has begun already.
     if (this.#replay.calls.has(call.key)) this.declare(call);
@@ -103,8 +153,11 @@ export class Undos {
     this.#leaveOpenCalls();
     if (this.#current !== null || isWriting || !phase.isRunning) return;
 
-    const name = this.#findNext();
-    const reached = name === null ? undefined : this.#reached.get(name);
+    const name = this.#findNext(() => true);
+    const runnable = this.#maySkipUnreached()
+      ? this.#findNext((due) => this.#reached.has(due))
+      : name;
+    const reached = runnable === null ? undefined : this.#reached.get(runnable);
     if (name === null) {
       this.#stopWaiting();
       writer.append({ name: 'undone', isCancellable: false }, { kind: 'undone' });
@@ -115,9 +168,26 @@ export class Undos {
     } else if (reached !== undefined) {
       this.#stopWaiting();
       this.#begin(reached.call, reached.context);
+    } else if (this.#hasWaited) {
+      this.#run.abort(this.#toUnreachedError(name));
     } else if (this.#hasReplayEnded) {
-      this.#waitToReach(name);
+      this.#waitToReach();
     }
+  }
+
+  /**
+   * Whether the undos that the code has may run before those that the replay has not reached. After a
+   * rollback, the missing `undo` of an added step would otherwise block the refund.
+   */
+  #maySkipUnreached(): boolean {
+    const { attempt, maxAttempts } = this.#host.assignment;
+    if (!this.#hasReplayEnded || (this.#hasNewError && attempt < maxAttempts)) return false;
+
+    // If an `undo` is being retried out of turn, an earlier run has waited already.
+    const { calls } = this.#replay;
+    const retried = this.#findNext((name) => calls.has(toKey(toUndoName(name))));
+    this.#hasWaited ||= retried !== null && retried !== this.#findNext(() => true);
+    return this.#hasWaited;
   }
 
   /**
@@ -139,13 +209,14 @@ export class Undos {
     this.#leftSteps.reject(steps, 'the task is being undone');
   }
 
-  /** The name of the last step that has begun, and whose `undo` has not succeeded. */
-  #findNext(): string | null {
+  /** The name of the last accepted step that has begun, and whose `undo` has not succeeded. */
+  #findNext(accepts: (name: string) => boolean): string | null {
     const { undoable, calls } = this.#replay;
     let next: { name: string; index: number } | null = null;
     for (const [name, { index, undoKey }] of undoable) {
       const isLater = next === null || index > next.index;
-      if (isLater && calls.get(undoKey)?.outcome?.entry.kind !== 'step') next = { name, index };
+      const isDue = isLater && calls.get(undoKey)?.outcome?.entry.kind !== 'step';
+      if (isDue && accepts(name)) next = { name, index };
     }
     return next?.name ?? null;
   }
@@ -161,7 +232,7 @@ export class Undos {
       seen: answers.seen,
       step: {
         body: (stepContext) => this.#runUndo(undone, stepContext),
-        policy: toRetryPolicy(this.#host.assignment),
+        policy: UNDO_POLICY,
         context,
         beginsAt: answers.beginsAt,
       },
@@ -201,18 +272,25 @@ export class Undos {
     return this.#run.answers.restoreValue(step, entry.payload as SerializedValue);
   }
 
-  async #readChildren({ key, name }: Call): Promise<SucceededChild[]> {
-    const wereStarted = this.#replay.calls.get(key)?.fingerprint !== undefined;
-    if (!wereStarted) return [];
+  async #readChildren({ name }: Call): Promise<StartedChild[]> {
+    const entryIndex = this.#replay.childrenIndexes.get(name);
+    if (entryIndex === undefined) return [];
 
-    const results = await collectResults((cursor) => this.#host.port.readChildren(name, cursor));
+    const { port } = this.#host;
+    const results = await collectResults((cursor) => port.readChildren(name, cursor));
     if (results.length === 0) throw new NonRetryableError('the children were deleted');
-    return results.flatMap(({ id, state, value }, index) =>
-      state === 'succeeded' ? { index, id, value } : [],
-    );
+
+    const halfDoneIds = new Set<string>();
+    for await (const page of readPages((cursor) => port.readFailedChildren(entryIndex, cursor)))
+      for (const { id, needsUndo } of page) if (needsUndo) halfDoneIds.add(id);
+
+    return results.flatMap(({ id, state, value }, index) => {
+      if (state === 'succeeded') return { index, id, value };
+      return halfDoneIds.has(id) ? { index, id, value: undefined } : [];
+    });
   }
 
-  #waitToReach(name: string): void {
+  #waitToReach(): void {
     if (this.#reachTimer !== null) return;
     const { clock, getTimeoutAt, onIdleChanged } = this.#host;
     // The attempt must not time out first, because that error would hide the cause.
@@ -220,7 +298,8 @@ export class Undos {
 
     this.#reachTimer = clock.after(Math.max(0, Math.ceil(waitMs)), () => {
       this.#stopWaiting();
-      this.#run.abort(this.#toUnreachedError(name));
+      this.#hasWaited = true;
+      this.#run.schedule();
     });
     onIdleChanged(true);
   }
@@ -229,13 +308,17 @@ export class Undos {
    * An error that does not come from the history may not happen again, for example if middleware
    * could not connect to a database. So such an error uses the task's remaining attempts.
    */
-  #toUnreachedError(name: string): Error {
+  get #hasNewError(): boolean {
     const { answers, phase } = this.#run;
-    const cause = this.#handlerError;
-    const isReplayed = listWrappedErrors(cause).some(
+    const isReplayed = listWrappedErrors(this.#handlerError).some(
       (error) => error === phase.cancel || isSuspension(error) || answers.isStoredError(error),
     );
-    if (cause !== undefined && !isReplayed)
+    return this.#handlerError !== undefined && !isReplayed;
+  }
+
+  #toUnreachedError(name: string): Error {
+    const cause = this.#handlerError;
+    if (this.#hasNewError)
       return new Error(`the handler has thrown before it reached '${name}' with an undo`, {
         cause,
       });
@@ -255,3 +338,10 @@ export class Undos {
     this.#host.onIdleChanged(false);
   }
 }
+
+/** The code `invalidStep` lets the task fail without being undone, so that a retry can continue it. */
+const toUpgradeError = ({ name }: Call): Error =>
+  codedError(
+    'invalidStep',
+    `step '${name}' was not begun, because the option irreversible needs a cluster whose upgrade to 0.13.0 is finished: run quorate upgrade finish, and retry the task`,
+  );

@@ -1,11 +1,11 @@
 /*
  * Plays random trees of sagas on real managers and real workers (unit/probation/fleet.ts). A
- * broken release is rolled out, workers crash, leaders fail over, deadlines pass, and an operator
- * cancels and retries tasks. `Ledger` is the outside world, and checks the promise of `undo`.
+ * broken release is rolled out, workers crash, leaders fail over, deadlines pass, the shop has
+ * outages, and an operator cancels and retries tasks. `Ledger` is the outside world, and checks the promise of `undo`.
  */
 
 import pLimit from 'p-limit';
-import type { HandlerContext, SucceededChild } from '../../src/protocol/handlers.js';
+import type { HandlerContext, StartedChild } from '../../src/protocol/handlers.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { NonRetryableError } from '../../src/worker/executors/errors.js';
 import { Fleet } from '../unit/probation/fleet.js';
@@ -20,16 +20,22 @@ interface Plan {
   /** The stage before which the broken release has its bug. */
   readonly bugAt: number;
   readonly catchesCancel: boolean;
+  /** The task makes one request, without any step. Only its parent can undo that request. */
+  readonly hasNoSteps?: boolean;
 }
 
 type Part =
-  | { readonly type: 'step' | 'limited' | 'caught' | 'nonCancellable'; readonly ms: number }
+  | {
+      readonly type: 'step' | 'limited' | 'caught' | 'nonCancellable' | 'irreversible';
+      readonly ms: number;
+    }
   | { readonly type: 'sleep'; readonly ms: number }
   | { readonly type: 'children'; readonly plans: readonly Plan[] };
 
 interface Input {
   readonly plan: Plan;
   readonly ancestors: readonly string[];
+  readonly startedBy?: string;
 }
 
 function drawPlan(random: SimRandom, depth: number): Plan {
@@ -39,13 +45,15 @@ function drawPlan(random: SimRandom, depth: number): Plan {
       limited: 4,
       caught: 1,
       nonCancellable: 1,
+      irreversible: 1,
       sleep: 2,
       children: depth,
     };
     const type = random.weighted(weights);
     if (type !== 'children') return { type, ms: random.pick([1, 50, 400, 1500]) };
     const length = random.between(1, 2);
-    return { type, plans: Array.from({ length }, () => drawPlan(random, depth - 1)) };
+    const drawChild = () => ({ ...drawPlan(random, depth - 1), hasNoSteps: random.chance(0.4) });
+    return { type, plans: Array.from({ length }, drawChild) };
   };
 
   const stages = Array.from({ length: random.between(2, 3) }, () =>
@@ -62,12 +70,36 @@ class Account {
   readonly received = new Set<string>();
   /** The steps and undos that are running. */
   readonly running = new Set<object>();
-  /** For each call of `runChildren` that was undone: the children that counted as succeeded. */
+  /** The children that an `undo` of `runChildren` has got, and those among them that had a value. */
+  readonly reversedChildren = new Set<string>();
   readonly succeededChildren = new Set<string>();
+  /** For each irreversible step that has returned: the effects up to that moment. */
+  readonly #effectsAtShipping = new Map<string, string[]>();
+  /** What had its effect before an irreversible step whose value the handler has received. */
+  readonly kept = new Set<string>();
+  /** The last stage in which an irreversible step has returned, although its value may be lost. */
+  shippedStage = -1;
+  /** The call of `runChildren` that has started this task. */
+  startedBy = '';
+  hasNoSteps = false;
   ancestors: readonly string[] = [];
   isUndoing = false;
   /** The release of the task's latest run. */
   release = '';
+
+  onShipped(name: string): void {
+    this.#effectsAtShipping.set(name, [...this.effects]);
+    this.shippedStage = Math.max(this.shippedStage, Number.parseInt(name, 10));
+  }
+
+  onReceived(name: string): void {
+    this.received.add(name);
+    for (const effect of this.#effectsAtShipping.get(name) ?? []) this.kept.add(effect);
+  }
+
+  mayBeKept(name: string): boolean {
+    return Number.parseInt(name, 10) <= this.shippedStage;
+  }
 }
 
 class Ledger {
@@ -95,26 +127,38 @@ class Ledger {
     const account = this.of(taskId);
     account.isUndoing = true;
     this.expect(account.running.size === 0, taskId, `${name} is undone beside other work`);
+    this.expect(!account.kept.has(name), taskId, `${name} is undone despite an irreversible step`);
 
     const isSkipped = (other: string) =>
       Number.parseInt(other, 10) > Number.parseInt(name, 10) && !account.undone.has(other);
-    this.expect(![...account.effects].some(isSkipped), taskId, `${name} is undone too early`);
+    // The broken release may not reach the later undos, and then runs those that it has.
+    const isInOrder = account.release === 'v2' || ![...account.effects].some(isSkipped);
+    this.expect(isInOrder, taskId, `${name} is undone too early`);
   }
 
   /** Checks a task that has ended against what it says about itself. */
   checkEnd({ id, state, undo, result }: TaskView): void {
-    const { effects, undone, isUndoing, ancestors, release } = this.of(id);
+    const { effects, undone, kept, hasNoSteps, isUndoing, ancestors, release } = this.of(id);
     const isUnreached = result?.errors[1]?.code === 'stepMismatch';
     this.expect(!isUnreached || release === 'v2', id, 'working code has not reached its undo');
 
     if (state === 'succeeded') {
       this.expect(!isUndoing && undo === undefined, id, 'it is both completed and undone');
-    } else if (undo !== 'outstanding') {
-      const left = [...effects].filter((name) => !undone.has(name));
+    } else if (undo !== 'outstanding' && !hasNoSteps) {
+      this.expect(undo !== 'done' || kept.size === 0, id, 'it has shipped, and counts as undone');
+      const mayStay = (name: string) => undo !== 'done' && this.of(id).mayBeKept(name);
+      const left = [...effects].filter((name) => !undone.has(name) && !mayStay(name));
       this.expect(left.length === 0, id, `it is ${state}, ${undo}, and ${left} is not undone`);
     }
 
+    const isUnavailable =
+      result?.errors[1]?.message.startsWith('the undo of') &&
+      result.errors[2]?.message === 'the shop is down';
+    this.expect(!isUnavailable, id, 'an outage has ended its undoing');
+
     const parent = this.accounts.get(ancestors.at(-1) ?? '');
+    if (undo === 'done')
+      this.expect(!parent?.reversedChildren.has(id), id, 'both it and its parent have undone it');
     if (state !== 'succeeded')
       this.expect(!parent?.succeededChildren.has(id), id, 'its parent took it for a success');
   }
@@ -125,6 +169,8 @@ class Shop {
   readonly ledger = new Ledger();
   /** Until then, some calls fail for a moment or for good. */
   isRepaired = false;
+  /** While this is set, every call fails. */
+  isDown = false;
   fleet!: Fleet;
   readonly #random: SimRandom;
   readonly #bug: 'TypeError' | 'NonRetryableError' | 'duplicateStep';
@@ -160,6 +206,7 @@ class Shop {
     const takesEffect = async (): Promise<void> => {
       await this.fleet.sleep(Math.ceil(ms / 2));
       if (!account.running.has(request)) await new Promise(() => {});
+      if (this.isDown) throw new Error('the shop is down');
       if (this.isRepaired) return;
       if (this.#random.chance(0.04)) throw new Error('503');
       if (this.#random.chance(0.025)) throw new NonRetryableError('refused');
@@ -174,8 +221,21 @@ class Shop {
   }
 
   createHandlers(release: string) {
-    const saga = async ({ plan, ancestors }: Input, context: HandlerContext) => {
-      Object.assign(this.ledger.of(context.taskId), { ancestors, release });
+    const saga = async ({ plan, ancestors, startedBy }: Input, context: HandlerContext) => {
+      const { taskId } = context;
+      const { hasNoSteps = false } = plan;
+      const account = Object.assign(this.ledger.of(taskId), {
+        ancestors,
+        release,
+        startedBy,
+        hasNoSteps,
+      });
+      if (hasNoSteps) {
+        await this.#call(release, account, 1500, () => this.ledger.onEffect(taskId, 'request'));
+        context.signal.throwIfAborted();
+        return taskId;
+      }
+
       try {
         for (let stage = 0; stage <= plan.stages.length; stage++) {
           if (release === 'v2' && stage === plan.bugAt) await this.#runBug(context);
@@ -210,9 +270,14 @@ class Shop {
     if (part.type === 'sleep') return context.sleep(name, 4 * part.ms);
     if (part.type === 'children') {
       const ancestors = [...account.ancestors, taskId];
-      const children = part.plans.map((plan) => ({ name: 'saga', input: { plan, ancestors } }));
-      const undoChildren = (succeeded: SucceededChild[]) => {
-        for (const { id, value } of succeeded) {
+      const children = part.plans.map((plan) => ({
+        name: 'saga',
+        input: { plan, ancestors, startedBy: name },
+      }));
+      const undoChildren = (started: StartedChild[]) => {
+        for (const { id, value } of started) {
+          account.reversedChildren.add(id);
+          if (value === undefined) continue;
           ledger.expect(value === id, taskId, `its undo got ${value} for ${id}`);
           account.succeededChildren.add(id);
         }
@@ -221,8 +286,10 @@ class Shop {
       return context.runChildren(name, children, { undo: undoChildren });
     }
 
+    const irreversible = part.type === 'irreversible';
     const body = async () => {
       await this.#call(release, account, part.ms, () => ledger.onEffect(taskId, name));
+      if (irreversible) account.onShipped(name);
       return name;
     };
     const undoStep = (value: string | undefined) => {
@@ -231,8 +298,8 @@ class Shop {
       return undo();
     };
     const run = async () => {
-      await context.step(name, body, { undo: undoStep });
-      account.received.add(name);
+      await context.step(name, body, { undo: undoStep, irreversible });
+      account.onReceived(name);
     };
 
     if (part.type === 'limited') return this.#getProcess(release).limit(run);
@@ -295,10 +362,22 @@ class Operator {
       retryAll: () => this.retryAll({ state: random.pick(['failed', 'cancelled']) }),
       crash: () => this.#shop.crash(random.pick(['v1', 'v2'])),
       failOver: () => fleet.failOver(),
+      outage: () => {
+        this.#shop.isDown = true;
+        void fleet.sleep(10_000).then(() => Object.assign(this.#shop, { isDown: false }));
+      },
     };
     const failOver = fleet.cluster.sim.managers.length > 1 ? 5 : 0;
     await actions[
-      random.weighted({ submit: 2, cancel: 4, retry: 2, retryAll: 3, crash: 2, failOver })
+      random.weighted({
+        submit: 2,
+        cancel: 4,
+        retry: 2,
+        retryAll: 3,
+        crash: 2,
+        outage: 2,
+        failOver,
+      })
     ]();
   }
 }
@@ -348,8 +427,11 @@ export async function playSagas(seed: number) {
   for (const { id, state, undo, result } of await operator.listTasks()) {
     ledger.expect(undo !== 'outstanding', id, `its undoing stays outstanding: ${result?.error}`);
     const parent = ledger.accounts.get(ledger.of(id).ancestors.at(-1) ?? '');
-    if (state === 'succeeded' && parent?.isUndoing)
-      ledger.expect(parent.succeededChildren.has(id), id, 'its parent has not undone its work');
+    const { startedBy, hasNoSteps, effects, kept } = ledger.of(id);
+    if (!parent?.isUndoing || parent.mayBeKept(startedBy)) continue;
+    const hasWorkLeft = state === 'succeeded' || kept.size > 0 || (hasNoSteps && effects.size > 0);
+    const reversed = state === 'succeeded' ? parent.succeededChildren : parent.reversedChildren;
+    ledger.expect(!hasWorkLeft || reversed.has(id), id, 'its parent has not undone its work');
   }
 
   await fleet.close();

@@ -258,10 +258,12 @@ t.test(
 async function openIdleConnections(t: Test) {
   const forgotten = new Set<Socket>();
   const unanswered: Socket[] = [];
-  const { address, sockets } = await listen(t, ({ socket, url }, response) => {
+  const { address, server, sockets } = await listen(t, ({ socket, url }, response) => {
     if (forgotten.has(socket) || url?.includes('slow')) unanswered.push(socket);
     else sendJson(response, 200, {});
   });
+  // Otherwise the server itself would close the idle connections after a few seconds.
+  server.keepAliveTimeout = 0;
   const clock = new ManualClock();
   const transport = openTransport(t, { clock });
   const call = (id = 'n', timeoutMs = 1000) =>
@@ -281,7 +283,8 @@ t.test('one timeout replaces all connections that a proxy has forgotten', async 
   await clock.advance(1000);
   t.match(await first, { kind: 'unreachable', sent: true });
 
-  await waitUntil('the idle connections are closed', () => sockets.size === 0);
+  // The pool would close idle connections by itself after 30 s.
+  await waitUntil('the idle connections are closed', () => sockets.size === 0, 20_000);
   t.match(await call(), { kind: 'ok' });
 });
 

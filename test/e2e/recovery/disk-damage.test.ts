@@ -1,5 +1,5 @@
 /** Damages the files of stopped managers, and checks that they start again and lose no task. */
-import { createHash } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import {
   appendFileSync,
   closeSync,
@@ -11,7 +11,9 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import type { Child } from '../../../src/cli/lib/children.js';
 import t from '../../exact-tap.js';
+import { compact, listPayloadTables } from '../../unit/storage/payload-tables.js';
 import { faults, TestCluster, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
@@ -85,6 +87,34 @@ t.test(
     // No task was lost or completed twice, the managers agree, and every process stops cleanly.
     t.same(faults(await cluster.verdict()), {});
     t.equal(cluster.acknowledged.size, 350);
+    t.same(await cluster.stop(), []);
+  },
+);
+
+t.test(
+  'a manager finds a damaged input while it serves, and its next start repairs it',
+  async (t) => {
+    const cluster = await TestCluster.start(t);
+    const inputs = Array.from({ length: 60 }, () => randomBytes(100_000).toString('base64'));
+    await cluster.client.submitMany(
+      inputs.map((input, n) => ({ id: `task-${n}`, name: 'absent', input })),
+    );
+
+    // After a clean stop, the inputs are in the stored state, and not only in the log.
+    const serverId = await cluster.local.leader();
+    await cluster.local.stopOne(cluster.local.managers.get(serverId) as Child);
+    const directory = cluster.local.places.find((place) => place.serverId === serverId)
+      ?.directory as string;
+    await compact(directory);
+    flip(listPayloadTables(directory)[1] as string);
+
+    const damaged = cluster.local.startManager(serverId);
+    await damaged.ready;
+    t.same(await cluster.local.stopsItself(damaged), { code: 1, signal: null });
+
+    await cluster.restart(serverId);
+    t.ok(existsSync(join(directory, 'db.damaged')), 'the damaged database was moved aside');
+    t.match(await cluster.client.cluster.verify(), { outcome: 'consistent' });
     t.same(await cluster.stop(), []);
   },
 );

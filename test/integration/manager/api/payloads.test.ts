@@ -14,6 +14,7 @@ import { Replies } from '../../../../src/manager/api/http/replies.js';
 import type { EncodedPayload } from '../../../../src/model/payload.js';
 import type { SubmitResult, TaskView } from '../../../../src/protocol/schemas/tasks.js';
 import type { UnaryTransport } from '../../../../src/protocol/transport.js';
+import { sleep } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { decodeToValues, encodeValue } from '../../../../src/shared/payload.js';
 import t from '../../../exact-tap.js';
@@ -118,7 +119,7 @@ t.test('the record of a result survives a crash, and is repaired after bit rot',
   t.equal(follower.replica.stats.snapshots.installed, 1);
 });
 
-t.test('a manager that reads a damaged step before its check does stops at once', async (t) => {
+t.test('a manager that reads a damaged record before its check does stops at once', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   await sim.wait(sim.call(sim.leader, 'submitTasks', { body: [TASKS[4]] }));
   await sim.elapse(3000);
@@ -137,15 +138,23 @@ t.test('a manager that reads a damaged step before its check does stops at once'
 t.test('a stop ends the check of the payloads, and does not wait for it', async (t) => {
   const sim = await VirtualCluster.open();
   const { leader } = sim;
-  await sim.wait(sim.call(leader, 'submitTasks', { body: TASKS }));
-  await sim.elapse(3000);
   sim.crash(leader);
-  leader.disk.flipBit(PAYLOAD_KEYS);
+
+  let slices = 0;
+  async function* verifyForever(): AsyncGenerator<void> {
+    for (; ; slices++) yield await sleep(leader.process.clock, 1);
+  }
+  const open = leader.disk.open.bind(leader.disk);
+  leader.disk.open = async (options) =>
+    Object.assign(await open(options), { verifyDeferred: verifyForever });
 
   await sim.wait(sim.boot(leader));
+  await sim.until(() => slices > 10, 'the check runs');
   await sim.wait(leader.replica.stop(), 500);
-  await sim.elapse(3000);
-  t.equal(leader.fatal, null);
+
+  const slicesAtStop = slices;
+  await sim.elapse(1000);
+  t.equal(slices, slicesAtStop);
 });
 
 t.test('a manager that cannot read a payload stops, and another one serves it', async (t) => {

@@ -38,7 +38,7 @@ interface Side {
 const SUITES: Readonly<Record<string, readonly Case[]>> = {
   steps: [
     { load: 'orders', tasks: 300_000, starts: ['deploy', 'crash'] },
-    { load: 'documents', tasks: 60_000, starts: ['deploy', 'cold'] },
+    { load: 'documents', tasks: 60_000, starts: ['deploy', 'crash', 'cold'] },
   ],
   plain: [
     { load: 'small', tasks: 600_000, starts: ['deploy'] },
@@ -84,13 +84,19 @@ async function run(request: Request, next: Start): Promise<Figures> {
   if (next !== 'crash') await application.ask('close');
   await end(application.started, 'SIGKILL');
 
-  if (next === 'cold') dropFromPageCache(join(request.directory, 'db'));
+  const database = join(request.directory, 'db');
+  const files = readdirSync(database).map((name) => join(database, name));
+  if (next === 'cold') dropFromPageCache(files);
+  else loadIntoPageCache(files);
   return figures;
 }
 
+function loadIntoPageCache(files: readonly string[]): void {
+  execFileSync('cat', files, { stdio: 'ignore' });
+}
+
 /** Only pages that have been written to the disk can be dropped. This needs GNU's `dd`. */
-function dropFromPageCache(directory: string): void {
-  const files = readdirSync(directory).map((name) => join(directory, name));
+function dropFromPageCache(files: readonly string[]): void {
   execFileSync('sync', files);
   for (const file of files)
     execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
@@ -122,7 +128,7 @@ async function measure({ load, tasks: fullTasks, starts }: Case) {
   const sides = await prepareSides(load, tasks);
   const schedule = Array.from({ length: Number(values.rounds) }, () => starts).flat();
 
-  // A start that is not counted fills the page cache, and the agent's cache of compiled code.
+  // A start that is not counted fills the agent's cache of compiled code.
   for (const side of sides) await run({ ...side, load, tasks, mode: 'warm' }, 'deploy');
 
   const samples: { side: Side; start: Start; figures: Figures }[] = [];
@@ -131,7 +137,8 @@ async function measure({ load, tasks: fullTasks, starts }: Case) {
     const round = Math.floor(turn / starts.length);
     for (const side of round % 2 === 0 ? sides : [...sides].reverse()) {
       const next = schedule[turn + 1] ?? 'deploy';
-      const figures = await run({ ...side, load, tasks, mode: 'measure' }, next);
+      const mode = start === 'deploy' ? 'measure' : 'brief';
+      const figures = await run({ ...side, load, tasks, mode }, next);
       samples.push({ side, start, figures });
     }
   }

@@ -22,8 +22,8 @@ export interface Request {
   readonly load: Load;
   /** The number of finished tasks that the directory has, or will have after a fill. */
   readonly tasks: number;
-  /** A start that only warms the caches does not wait until the agent is at rest. */
-  readonly mode: 'fill' | 'warm' | 'measure';
+  /** `brief` ends after the first result, and `warm` does not wait until the agent is at rest. */
+  readonly mode: 'fill' | 'warm' | 'brief' | 'measure';
 }
 
 /** The times are counted from the start of the process. */
@@ -153,8 +153,8 @@ async function start(request: Request): Promise<Figures> {
   const first = { firstResultMs: performance.now(), readMiB: getReadMiB() };
 
   await checkOldTasks(agent, request);
-  const callMs = await keepCalling(agent);
-  if (request.mode !== 'warm') await untilAtRest();
+  const callMs = request.mode === 'brief' ? Number.NaN : await keepCalling(agent);
+  if (request.mode === 'fill' || request.mode === 'measure') await untilAtRest();
   return { ...first, callMs, restCpuMs: cpuMs(process.pid), restMiB: getAnonymousMiB(process.pid) };
 }
 

@@ -6,7 +6,7 @@
  * `node dist/bench/restart.js --base BUILD [--tasks steps] [--rounds 3] [--scale 1] [--keep FOLDER]`
  */
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.js';
@@ -117,8 +117,9 @@ async function prepareSides(load: Load, tasks: number): Promise<Side[]> {
     { build: packageRoot(), directory: `${filled}-new` },
     { build: base, directory: `${filled}-base` },
   ];
+  // Unlike `cp`, Node.js refuses to copy the socket of the agent's lock.
   for (const { directory } of sides) {
-    if (!existsSync(directory)) cpSync(filled, directory, { recursive: true });
+    if (!existsSync(directory)) execFileSync('cp', ['-a', filled, directory]);
   }
   return sides;
 }

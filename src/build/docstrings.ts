@@ -1,14 +1,19 @@
 /**
  * Copies the descriptions of schemas and options into the declarations, so that editors show them.
+ * It also marks the fields that are a preview, and removes the internal fields. The compiler's
+ * `stripInternal` cannot remove those fields, because their types are inferred from the schemas.
  */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { object } from '../model/options/types.js';
+import { PREVIEW_NOTICE } from '../model/stability.js';
 
 /** A JSON Schema, as far as it is read here. */
 interface Described {
   readonly description?: string;
+  readonly 'x-preview'?: true;
+  readonly 'x-internal'?: true;
   readonly anyOf?: readonly Described[];
   readonly items?: Described;
   readonly properties?: { readonly [name: string]: Described };
@@ -34,6 +39,18 @@ const INDENT = 4;
 const ADDED = /^( +)\/\*\* .* \*\/ (?=\w)/gm;
 
 /**
+ * Matches a member that has been marked as internal, from its own one-line docstring if it has one,
+ * to the semicolon on the member's level of indentation.
+ */
+const INTERNAL_MEMBER = /^(?: +\/\*\*.*\*\/\n)?( +)\/\*\* internal \*\/ (?:.*;|[\s\S]*?\n\1\S.*;)\n/gm;
+
+function toDocstring(schema: Described = {}): string | undefined {
+  if (schema['x-internal']) return 'internal';
+  if (schema['x-preview']) return `${schema.description ?? ''} @beta ${PREVIEW_NOTICE}`.trim();
+  return schema.description;
+}
+
+/**
  * Adds docstrings to the text of a declaration file. This relies on the compiler writing one member
  * on each line, and indenting each level by four spaces.
  */
@@ -57,11 +74,12 @@ function annotate(declarations: string, schemaOf: (name: string) => Described | 
     const schema = parent?.properties?.[name];
     levels[level] = objectsOf(schema);
 
-    const hasDocstring = lines[index - 1]?.endsWith('*/');
-    if (hasDocstring || !schema?.description) return line;
-    return line.replace(/\S/, (first) => `/** ${schema.description} */ ${first}`);
+    const docstring = toDocstring(schema);
+    const hasDocstring = lines[index - 1]?.endsWith('*/') && !schema?.['x-internal'];
+    if (hasDocstring || !docstring) return line;
+    return line.replace(/\S/, (first) => `/** ${docstring} */ ${first}`);
   });
-  return annotated.join('\n');
+  return annotated.join('\n').replace(INTERNAL_MEMBER, '');
 }
 
 export async function addDocstrings(root: string): Promise<void> {

@@ -5,6 +5,8 @@ export interface CommandEntry {
   readonly name: string;
   /** Other names. The help shows the first. */
   readonly aliases?: readonly string[];
+  /** The command and its subcommands belong to the preview (docs/stability.md). */
+  readonly preview?: true;
   /** The line in `quorate --help`, which is also the first sentence of the command's own help. */
   readonly summary: string;
   /** The description of the loaded command has only the details that follow the summary. */
@@ -164,21 +166,25 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'services',
+      preview: true,
       summary: 'list, scale, restart, roll back or remove services',
       load: () => import('./commands/services.js'),
     },
     {
       name: 'applications',
+      preview: true,
       summary: 'list, inspect, roll back or remove applications',
       load: () => import('./commands/applications.js'),
     },
     {
       name: 'secrets',
+      preview: true,
       summary: 'list, set, revert or remove the secrets of applications',
       load: () => import('./commands/secrets.js'),
     },
     {
       name: 'volumes',
+      preview: true,
       summary: 'list, create, move or delete volumes',
       load: () => import('./commands/volumes.js'),
     },
@@ -196,6 +202,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'Set up a cluster:': [
     {
       name: 'cluster',
+      preview: true,
       summary: 'install, grow or upgrade a cluster over SSH',
       load: () => import('./commands/cluster.js'),
     },
@@ -285,6 +292,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
 
 export const COMMANDS: readonly CommandEntry[] = Object.values(GROUPS).flat();
 
+export const PREVIEW_MARK = '(preview)';
 export const HELP_GROUP = 'Learn more:';
 export const DESCRIPTION = 'A Raft-replicated, consistent cluster manager.';
 export const VERSION_HELP = 'print the version';
@@ -293,9 +301,9 @@ export const VERSION_HELP = 'print the version';
 export function overview(): string {
   const rows = (lines: readonly (readonly [string, string])[]): string =>
     lines.map(([term, text]) => `  ${term.padEnd(WIDTH)}  ${text}\n`).join('');
-  const toRow = ({ name, aliases, summary }: CommandEntry): [string, string] => {
+  const toRow = ({ name, aliases, summary, preview }: CommandEntry): [string, string] => {
     const term = aliases === undefined ? name : `${name}|${aliases[0]}`;
-    return [term, summary];
+    return [term, preview ? `${PREVIEW_MARK} ${summary}` : summary];
   };
   const groups = Object.entries(GROUPS).map(
     ([title, commands]) => `${title}\n${rows(commands.map(toRow))}`,

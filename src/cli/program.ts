@@ -14,6 +14,7 @@ import {
 } from './commands.js';
 import { removeEmptyVariables } from './lib/empty-variables.js';
 import { passFlagsDown, refuseFlagsAsValues, refuseSwitchValues } from './lib/flag-use.js';
+import { markPreview } from './preview.js';
 import { shortenHelp } from './short-help.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
@@ -40,7 +41,7 @@ export async function program(argv: readonly string[]): Promise<Command> {
       if (beginsWithCommand && !isRequested) continue;
 
       const command = isRequested
-        ? await loadCommand(entry)
+        ? markPreview(await loadCommand(entry), entry.preview)
         : new Command(name).description(summary);
       top.addCommand(command.aliases(aliases).helpGroup(title));
     }

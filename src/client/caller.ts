@@ -23,9 +23,9 @@ export interface ClientOptions {
   readonly attemptTimeout?: number | string;
   /** The transport. close() does not close it. */
   readonly transport: UnaryTransport;
-  /** The source of time and timers, for tests. Default: the system's. */
+  /** @internal The source of time and timers, for tests. Default: the system's. */
   readonly clock?: Clock;
-  /** The source of ids and of the jitter of retries, for tests. Default: the system's. */
+  /** @internal The source of ids and of the jitter of retries, for tests. Default: the system's. */
   readonly random?: Random;
 }
 

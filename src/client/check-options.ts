@@ -1,4 +1,5 @@
 import { QuorateError } from '../protocol/errors.js';
+import { findOurName } from '../protocol/other-names.js';
 import { isFields } from './short-forms.js';
 
 /**
@@ -36,11 +37,11 @@ export function checkOptions<Options extends object>(
 /** Throws `invalidRequest` unless `name` is a key of `known`. */
 export function checkName(owner: string, kind: string, name: string, known: object): void {
   if (Object.hasOwn(known, name)) return;
-  const names = Object.keys(known).join(', ');
-  throw new QuorateError(
-    'invalidRequest',
-    `${owner}: unknown ${kind} '${name}'. Use one of: ${names}`,
-  );
+
+  const names = Object.keys(known);
+  const ourName = findOurName(name, names);
+  const advice = ourName === null ? `Use one of: ${names.join(', ')}` : `Did you mean ${ourName}?`;
+  throw new QuorateError('invalidRequest', `${owner}: unknown ${kind} '${name}'. ${advice}`);
 }
 
 /** Rejects anything but an object of fields. A promise or a Map would be sent as `{}`. */

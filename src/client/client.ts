@@ -92,13 +92,25 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   readonly schedules: SchedulesApi<Work>;
   /** Graphs and arrays of tasks. */
   readonly workflows: WorkflowsApi<Work>;
-  /** Programs and containers that are kept running. */
+  /**
+   * Programs and containers that are kept running.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly services: ServicesApi;
-  /** Applications. Each owns the services, schedules and volumes of a manifest that has a name. */
+  /**
+   * Applications. Each owns the services, schedules and volumes of a manifest that has a name.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly applications: ApplicationsApi;
-  /** Named directories whose data outlives a task. */
+  /**
+   * Named directories whose data outlives a task.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly volumes: VolumesApi;
-  /** The secrets that the cluster keeps for applications. */
+  /**
+   * The secrets that the cluster keeps for applications.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly secrets: SecretsApi;
   /** The store for backups, and the backups in it. */
   readonly backups: BackupsApi;
@@ -114,7 +126,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   readonly ca: CaApi;
   /** The status and settings of the cluster as a whole. */
   readonly cluster: ClusterApi;
-  /** The limit for one operation with all its retries, in milliseconds. */
+  /** @internal The limit for one operation with all its retries, in milliseconds. */
   readonly timeoutMs: number;
   protected readonly caller: Caller;
   readonly #batcher: SubmitBatcher;
@@ -302,6 +314,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   /**
    * Makes a single request of a search. The page has the matches that a manager finds within a few
    * milliseconds, so it can be empty even though more tasks match.
+   * @internal
    */
   scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
     return this.caller.request('listTasks', { query: toQuery(filter) });
@@ -671,6 +684,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   /**
    * The last known status of each manager while the client is searching for a leader. At other
    * times this is null.
+   * @internal
    */
   get withoutLeader(): string | null {
     const { managers } = this.caller.context;

@@ -10,7 +10,10 @@ import { type Clock, sleep } from '../shared/clock.js';
 import { parseDurationOption } from './duration.js';
 import { POLL_MS, refresh } from './rollout.js';
 
-/** The options of `applications.waitFor`. */
+/**
+ * The options of `applications.waitFor`.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface DeploymentOptions {
   /** The number of the deployment, as `apply` returned it. Default: the latest deployment. */
   readonly deployment?: number | undefined;
@@ -22,7 +25,10 @@ export interface DeploymentOptions {
   readonly onProgress?: ((deployment: DeploymentView) => unknown) | undefined;
 }
 
-/** A deployment has failed, was superseded by another, or did not end in time. */
+/**
+ * A deployment has failed, was superseded by another, or did not end in time.
+ * @beta This is a preview, which may change in any release.
+ */
 export class DeploymentError extends QuorateError {
   /** The deployment at that time. `failure` has the cause, and `changes` says what runs now. */
   readonly deployment: DeploymentView;

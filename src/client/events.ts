@@ -9,6 +9,10 @@ import { RETRYABLE_CODES, type RetryContext } from './retry.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {
+  /** The cursor of the last known event. Without `after` or `since`, the stream begins now. */
+  readonly after?: string;
+  /** The time at which to begin if `after` is not given, in milliseconds since 1970. */
+  readonly since?: number;
   /** Who caused the event: the name of a token, `worker NODE`, `manager NAME` or `anybody`. */
   readonly actor?: string;
   /** What caused the event, such as `submit`, `cancel` or `deadline`. */

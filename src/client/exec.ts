@@ -16,13 +16,17 @@ import { isRequestAtFault } from './response.js';
 /**
  * A destination for output, such as a Node.js stream. The command waits while the writer is busy.
  * The writer is not closed when the command ends.
+ * @beta This is a preview, which may change in any release.
  */
 export interface ExecWriter {
   /** Must call `done` when it can take more, or with an error, which kills the command. */
   write(bytes: Uint8Array, done: (error?: Error | null) => void): unknown;
 }
 
-/** The options of `services.exec`. */
+/**
+ * The options of `services.exec`.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface ExecOptions {
   /**
    * The instance to run the command in. Default: the newest healthy instance, or else an instance
@@ -43,7 +47,10 @@ export interface ExecOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** How a command in an instance has ended. */
+/**
+ * How a command in an instance has ended.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface ExecResult {
   /** The instance in which it ran. */
   readonly instanceId: string;

@@ -23,7 +23,7 @@ export type { AuditEvent } from '../protocol/schemas/events.js';
 export type { TerminalSize } from '../protocol/schemas/exec.js';
 export type { Verification } from '../protocol/schemas/managers.js';
 export type { NodeView } from '../protocol/schemas/nodes.js';
-export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
+export type { QueueHistory } from '../protocol/schemas/overview.js';
 export type { ProbationView } from '../protocol/schemas/probation.js';
 export type {
   GroupLimitOptions,
@@ -56,15 +56,11 @@ export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.j
 export type { SetAsideView, VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
 export type {
   SubmittedWorkflow,
-  WorkflowGraph,
-  WorkflowStage,
   WorkflowTask,
   WorkflowView,
 } from '../protocol/schemas/workflows.js';
-export type { RequestResult, Transport } from '../protocol/transport.js';
-export type { Clock, Timer } from '../shared/clock.js';
+export type { Transport } from '../protocol/transport.js';
 export { InvalidPayloadError } from '../shared/payload.js';
-export type { Random } from '../shared/random.js';
 export type { BulkFilter, BulkResult } from './bulk.js';
 export { AddressError } from './check-addresses.js';
 export type {

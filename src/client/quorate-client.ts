@@ -51,7 +51,8 @@ export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   /** The workers' handlers (`defineHandlers`), to validate inputs before they are sent. */
   readonly handlers?: HandlerMap;
   /**
-   * Your own transport, which close() will leave open. Default: the client's own HTTP connections.
+   * A transport from `createHttpTransport`, which close() will leave open. Default: the client's
+   * own connections.
    */
   readonly transport?: UnaryTransport;
   /** The token, if the managers require one: `quorate tokens create`. Ignored with `transport`. */

@@ -12,7 +12,10 @@ import type { ServiceView } from '../protocol/schemas/services.js';
 import { type Clock, sleep } from '../shared/clock.js';
 import { parseDurationOption } from './duration.js';
 
-/** The options of `services.waitFor`. */
+/**
+ * The options of `services.waitFor`.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface RolloutOptions {
   /** The version to wait for, as `apply` returned it. Default: that of the latest rollout. */
   readonly version?: number | undefined;
@@ -24,7 +27,10 @@ export interface RolloutOptions {
   readonly onProgress?: ((service: ServiceView) => void) | undefined;
 }
 
-/** A rollout has failed, was replaced by another, or did not end in time. */
+/**
+ * A rollout has failed, was replaced by another, or did not end in time.
+ * @beta This is a preview, which may change in any release.
+ */
 export class RolloutError extends QuorateError {
   /** The service at that time. `rollout.failure` has the output of the instance that failed. */
   readonly service: ServiceView;

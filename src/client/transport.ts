@@ -50,7 +50,7 @@ export interface HttpTransportOptions {
   readonly maxResponseBytes?: number;
   /** A stream ends at a longer line. Default: 64 MiB. */
   readonly maxLineBytes?: number;
-  /** The source of timers, for tests. Default: the system's. */
+  /** @internal The source of timers, for tests. Default: the system's. */
   readonly clock?: Clock;
   /** The token, if the managers require one: `quorate tokens create`. */
   readonly token?: string;
@@ -61,15 +61,15 @@ export interface HttpTransportOptions {
    * exactly. By default, such an integer becomes a bigint, and any other number is rounded.
    */
   readonly parseNumber?: NumberParser;
-  /** For Quorate's own use: replaces the payloads in a response. Default: by their values. */
+  /** @internal Replaces the payloads in a response. Default: by their values. */
   readonly decodePayloads?: (response: unknown, parseNumber: NumberParser) => void;
-  /** For Quorate's own use: why a new connection to this base URL must not be used, or null. */
+  /** @internal Why a new connection to this base URL must not be used, or null. */
   readonly checkServer?: (address: string) => string | null;
-  /** For Quorate's own use: the host and port to connect to in place of a base URL. */
+  /** @internal The host and port to connect to in place of a base URL. */
   readonly redirect?: Redirect | undefined;
-  /** For Quorate's own use: whether a name's last answer is used while its name server is down. */
+  /** @internal Whether a name's last answer is used while its name server is down. */
   readonly usesLastAnswer?: boolean;
-  /** Receives the `date` header of each response. */
+  /** @internal Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
 }
 

@@ -4,6 +4,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { ABORTED_STEPS_CHOICES } from '../model/history.js';
 import { NODE_ORDERS } from '../model/node-order.js';
+import { PREVIEW } from '../model/stability.js';
 import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
 import { UNDO_STATES } from '../model/undo.js';
 import * as backups from './backups/store-schemas.js';
@@ -75,6 +76,7 @@ const TimeBound = Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLen
 const TaskFilterFields = {
   kind: tasks.KindFilterSchema,
   serviceId: Type.String({
+    ...PREVIEW,
     maxLength: 63,
     description: 'Selects the instances of this service. This implies the kind `instance`',
   }),
@@ -104,6 +106,7 @@ const TaskFilterFields = {
       'With `true`, selects the jobs that run at most once, because they have `maxAttempts: 1` and allow no lost attempts. With `false`, selects the other tasks',
   }),
   undo: Type.Enum(UNDO_STATES, {
+    ...PREVIEW,
     description:
       'Selects the tasks with this state of their undoing. `outstanding` selects the ended tasks with an `undo` that has not run or has failed',
   }),
@@ -604,8 +607,6 @@ const ROWS = {
     response: events.AuditResponseSchema,
   },
   watchEvents: {
-    // This uses `Closed` because `Query` would drop the docstrings below from the type
-    // declarations, and the SDK's options get their documentation from there.
     query: Closed({
       ...events.EventFilterFields,
       /** The cursor of the last known event. Without `after` or `since`, the stream begins now. */

@@ -1,10 +1,11 @@
 import { distance as editDistance } from 'fastest-levenshtein';
+import { findOurName } from './other-names.js';
 
 /** Returns the most similar known word, or null if none is close. Ignores case and separators. */
 export function nearest(word: string, known: readonly string[]): string | null {
   const target = normalize(word);
-  // Compose calls this field `environment`, which is too far from `env` to count as a typo.
-  if (target === 'environment' && known.includes('env')) return 'env';
+  const ourName = findOurName(target, known);
+  if (ourName !== null) return ourName;
 
   let found: string | null = null;
   // At most a third of the letters may differ.

@@ -1,11 +1,12 @@
 /** Generates the OpenAPI document from the routes and their schemas. */
 
 import type { TSchema } from 'typebox';
+import { INTERNAL, PREVIEW, PREVIEW_NOTICE } from '../model/stability.js';
 import * as backups from './backups/store-schemas.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
 import type { Route } from './routes/route.js';
-import { RESOURCES, type RouteName, routes } from './routes.js';
+import { isPreviewRoute, RESOURCES, type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
 import * as channels from './schemas/channels.js';
@@ -141,7 +142,7 @@ export function createOpenApi(version: string) {
       title: 'Quorate',
       version,
       description:
-        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines. An operation with x-internal serves other managers or the dashboard, and can change in any release.',
+        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines. An operation or field with x-preview is a preview, which may change in any release. An operation or field with x-internal serves only Quorate itself, and can disappear without notice.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'Any manager' }],
@@ -198,7 +199,8 @@ function toOperation(name: RouteName, components: Components) {
     operationId: name,
     tags: Object.entries(RESOURCES).flatMap(([tag, { routes }]) => (name in routes ? [tag] : [])),
     summary,
-    ...(internal && { 'x-internal': true }),
+    ...(internal && INTERNAL),
+    ...(isPreviewRoute(name) && !internal && { ...PREVIEW, description: PREVIEW_NOTICE }),
     security: toSecurity(role),
     parameters: [
       ...toParameters(params, 'path', components),

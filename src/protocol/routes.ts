@@ -73,6 +73,14 @@ export function mayCall(rights: Rights | null, name: RouteName): boolean {
   return allows(rights.role, role) && (rights.queues === undefined || scoped !== 'deny');
 }
 
+/** Whether the route belongs to the preview (docs/stability.md). */
+export function isPreviewRoute(name: RouteName): boolean {
+  // The queues and schedules of a file are stable. The schema of the file marks the other fields.
+  if (name === 'apply') return false;
+  const resources = [serviceRoutes, secretRoutes, volumeRoutes];
+  return 'preview' in routes[name] || resources.some((resource) => name in resource);
+}
+
 /** Whether a call without a response may have changed the cluster. */
 export const isWrite = (name: RouteName): boolean =>
   routes[name].method !== 'GET' && !('readOnly' in routes[name]);

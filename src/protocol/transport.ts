@@ -62,11 +62,12 @@ export interface WatchOptions {
  * a base URL such as http://127.0.0.1:7101. The methods never reject.
  */
 export interface Transport {
-  /** Whether HTTPS servers are verified with the system's CAs instead of a pinned CA. */
+  /** @internal Whether HTTPS servers are verified with the system's CAs instead of a pinned CA. */
   readonly usesSystemCas?: boolean;
   /**
    * Makes one call, without retries. Resolves with the response, the problem, or `unreachable`
    * after at most `timeoutMs`.
+   * @internal
    */
   call<Name extends RouteName>(
     address: string,
@@ -77,13 +78,17 @@ export interface Transport {
   /**
    * Opens the stream of watchAssignments. The iterable ends with the stream, also after an error,
    * or after `silenceMs` without a byte.
+   * @internal
    */
   watch(
     address: string,
     input: RequestInput<'watchAssignments'>,
     options: WatchOptions,
   ): Promise<StreamResult<AssignmentUpdate>>;
-  /** Opens the stream of watchEvents. Optional, because only readers of events need it. */
+  /**
+   * Opens the stream of watchEvents. Optional, because only readers of events need it.
+   * @internal
+   */
   follow?(
     address: string,
     input: RequestInput<'watchEvents'>,

@@ -19,10 +19,7 @@ export {
   type StepOptions,
   type UndoContext,
 } from '../protocol/handlers.js';
-export type { RequestResult, Transport } from '../protocol/transport.js';
-export type { Clock, Timer } from '../shared/clock.js';
 export type { Logger, LogLevel } from '../shared/logger.js';
-export type { Random } from '../shared/random.js';
 export type { ContainerPolicy } from './executors/docker/policy.js';
 export {
   type DelayOptions,
@@ -34,15 +31,6 @@ export {
   SuspendedError,
 } from './executors/errors.js';
 export { ISOLATION_MODES, type Isolation } from './executors/exec/launcher.js';
-export type {
-  AttemptResult,
-  ExecutionOutcome,
-  Executor,
-  ExecutorHooks,
-  Reservation,
-  RunningAttempt,
-  StopReason,
-} from './executors/executor.js';
 export {
   type BatchContext,
   type BatchedHandler,
@@ -58,5 +46,4 @@ export {
 } from './executors/handler/middleware.js';
 export type { WorkerCloseOptions, WorkerOptions } from './options.js';
 export type { FailedEvent, SucceededEvent, WorkerEvents, WorkerListener } from './task/events.js';
-export type { Executors } from './task/launch.js';
 export { Worker, type WorkerStats } from './worker.js';

@@ -46,6 +46,7 @@ export interface WorkerOptions {
   readonly secrets?: string;
   /**
    * The directory for its volumes (docs/guides/volumes.md). Default: `volumes/NODE` in `dataDir`.
+   * @beta This is a preview, which may change in any release.
    */
   readonly volumes?: string;
   /**
@@ -100,9 +101,13 @@ export interface WorkerOptions {
   /**
    * Whether tasks may run containers, or a policy that says what containers may use. By default,
    * containers are allowed in the same cases as `exec`, and may use everything except grants.
+   * @beta This is a preview, which may change in any release.
    */
   readonly containers?: boolean | ContainerPolicy;
-  /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
+  /**
+   * The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly dockerHost?: string;
   /**
    * How a program's processes are tracked (docs/reference/node-rules.md). Default: the best
@@ -114,33 +119,51 @@ export interface WorkerOptions {
   /**
    * The name or IP address at which others reach the instances of services on this machine.
    * Default: the address from which it reaches the managers.
+   * @beta This is a preview, which may change in any release.
    */
   readonly advertise?: string;
-  /** The IP address at which containers publish their ports. Default: the advertised address. */
+  /**
+   * The IP address at which containers publish their ports. Default: the advertised address.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly bindAddress?: string;
-  /** The first and the last port for the instances of services. Default: `[20000, 32000]`. */
+  /**
+   * The first and the last port for the instances of services. Default: `[20000, 32000]`.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly portRange?: readonly [first: number, last: number];
-  /** The static ports below 1024 that services may have, or null for any. Default: none. */
+  /**
+   * The static ports below 1024 that services may have, or null for any. Default: none.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly allowPorts?: readonly number[] | null;
-  /** Whether `services.exec` may run commands in its instances. Default: false. */
+  /**
+   * Whether `services.exec` may run commands in its instances. Default: false.
+   * @beta This is a preview, which may change in any release.
+   */
   readonly allowServiceExec?: boolean;
   /**
    * Leaves the process to the application, as `startAgent` does: the worker sets no exit code,
    * and calls `onBlocked` instead of ending the process after `maxBlock`.
+   * @internal
    */
   readonly embedded?: Embedding;
   /**
    * For agents, which replace a revoked token: receives a function to call with each new token. A
    * worker that the managers reject then waits for one instead of stopping.
+   * @internal
    */
   readonly watchToken?: (listener: (token: string) => void) => void;
-  /** For agents: the node belongs to the agent, so no other worker can take it while it is down. */
+  /**
+   * For agents: the node belongs to the agent, so no other worker can take it while it is down.
+   * @internal
+   */
   readonly isAgent?: boolean;
-  /** For tests: replaces the WebSockets, which run in a thread. */
+  /** @internal For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;
-  /** The source of time and timers, for tests. Default: the system's. */
+  /** @internal The source of time and timers, for tests. Default: the system's. */
   readonly clock?: Clock;
-  /** The source of ids and of the jitter of retries, for tests. Default: the system's. */
+  /** @internal The source of ids and of the jitter of retries, for tests. Default: the system's. */
   readonly random?: Random;
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
   readonly logger?: Logger | ExternalLogger;
@@ -165,19 +188,20 @@ export interface WorkerOptions {
   /**
    * How long an image that this worker has pulled stays after its last use, if no kept version,
    * unfinished task or schedule needs it. At most a minute on a nearly full disk. Default: `1h`.
+   * @beta This is a preview, which may change in any release.
    */
   readonly imageRetention?: number | string;
-  /** For tests: replaces the measurement of the machine. */
+  /** @internal For tests: replaces the measurement of the machine. */
   readonly measureUsage?: () => NodeUsage;
-  /** For tests: replaces the identity under `dataDir`. */
+  /** @internal For tests: replaces the identity under `dataDir`. */
   readonly identity?: WorkerIdentity;
-  /** For tests: replaces the directory for volumes. */
+  /** @internal For tests: replaces the directory for volumes. */
   readonly volumeStore?: VolumeStore;
-  /** For tests: replaces the built-in executors. */
+  /** @internal For tests: replaces the built-in executors. */
   readonly executors?: Executors;
 }
 
-/** How a worker cooperates with the application around it. */
+/** @internal How a worker cooperates with the application around it. */
 export interface Embedding {
   /** Called in the middle of a handler that blocks the event loop for too long. */
   readonly onBlocked: (error: Error) => void;
@@ -211,7 +235,7 @@ export type HandlerOptions = Pick<
 /** Removes a set of handlers, and drains their attempts in the same way as `Worker.close`. */
 export type RemoveHandlers = (options: WorkerCloseOptions) => Promise<void>;
 
-/** What an agent can change in its started worker. */
+/** @internal What an agent can change in its started worker. */
 export interface WorkerControls {
   /** Adds handlers, which replace those of the same names until they are removed. */
   addHandlers(options: HandlerOptions): Promise<RemoveHandlers>;
@@ -310,12 +334,14 @@ export interface WorkerCloseOptions {
   /**
    * Leaves the containers of services running, for the next worker with the same `dataDir` to
    * adopt. Default: false.
+   * @beta This is a preview, which may change in any release.
    */
   readonly keepContainers?: boolean;
   /**
    * Set this if no other node can run the instances of services. The instances then stop as soon as
    * the tasks have ended, without waiting for a replacement or for their `shutdownDelay`. Default:
    * false.
+   * @beta This is a preview, which may change in any release.
    */
   readonly isLastNode?: boolean;
 }

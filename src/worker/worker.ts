@@ -125,7 +125,10 @@ export class Worker {
     return this.#parts.capacity.slots;
   }
 
-  /** Whether tasks may run containers here and the container engine responds. */
+  /**
+   * Whether tasks may run containers here and the container engine responds.
+   * @beta This is a preview, which may change in any release.
+   */
   get runsContainers(): boolean {
     return this.#parts.runsContainers;
   }
@@ -153,6 +156,7 @@ export class Worker {
   /**
    * How long close() can take after the drain, which is the longest stop timeout of the running
    * tasks. The value grows if close() begins to wait for the replacement of a service's instance.
+   * @internal
    */
   get stopTimeoutMs(): number {
     return this.#parts.attempts.stopTimeoutMs;

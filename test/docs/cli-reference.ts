@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import type { Command, Help, Option } from 'commander';
 import { COMMANDS, loadCommand } from '../../src/cli/commands.js';
 import { TUNING_GROUP } from '../../src/cli/lib/config/configuration.js';
+import { markPreview } from '../../src/cli/preview.js';
 import { packageRoot } from '../support/package-root.js';
 
 /** Each group has the flags that are the same in these commands, and are in no earlier group. */
@@ -88,7 +89,8 @@ function renderSection({ path, command, flagRows, groupTitles }: Section): strin
   const blocks = [`## ${path}`];
   const usage = command.usage().replace('[options] ', '');
   if (command.registeredArguments.length > 0) blocks.push(`\`quorate ${path} ${usage}\``);
-  blocks.push(command.description());
+  const isPreview = COMMANDS.some(({ name, preview }) => name === path && preview);
+  blocks.push(`${isPreview ? '**Preview.** ' : ''}${command.description()}`);
 
   const links = groupTitles
     .filter((title) => title !== USUAL_GROUP)
@@ -154,7 +156,9 @@ function describeExceptions(sections: readonly Section[]): string {
 export async function renderCliReference(): Promise<string> {
   const sections: Section[] = [];
   for (const entry of COMMANDS)
-    sections.push(...listSections(await loadCommand(entry), entry.name));
+    sections.push(
+      ...listSections(markPreview(await loadCommand(entry), entry.preview), entry.name),
+    );
 
   const groupBlocks: string[] = [];
   for (const [title, paths] of Object.entries(FLAG_GROUPS)) {

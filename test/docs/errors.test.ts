@@ -6,7 +6,7 @@ import { checkPage, formatTable } from './generated.js';
 
 const INTRO = `# Errors
 
-Every error has a stable code, and a message that says what happened and what to do.
+Every error has a code, and a message that says what happened and what to do. Only the codes [from a manager](#from-a-manager) are [stable](../stability.md).
 
 - **A command** writes one line to stderr: \`error [code]: message\`. [cli.md](cli.md#exit-codes) has the exit codes.
 - **The HTTP API** responds with \`application/problem+json\`: \`code\`, \`detail\`, \`status\`, and \`retryAfterMs\` if a retry can help. An error about one field has its \`path\`, such as \`["tasks", 2, "timeout"]\`, and the \`reason\` without that path.

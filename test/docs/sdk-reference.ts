@@ -12,6 +12,7 @@ import {
   type Project,
   SymbolFlags,
   type Symbol as TsSymbol,
+  type Type,
 } from 'typescript/sync';
 import { createOpenApi } from '../../src/protocol/openapi.js';
 import { packageRoot } from '../support/package-root.js';
@@ -168,9 +169,7 @@ function renderExport(
     });
   // Only the client creates the subclasses of QuorateError.
   const isClientError = signature.endsWith(' extends QuorateError');
-  const shown = items
-    .filter((item) => !(isClientError && item.startsWith('- `constructor(')))
-    .filter((item) => !item.includes("<br>For Quorate's own use:"));
+  const shown = items.filter((item) => !(isClientError && item.startsWith('- `constructor(')));
 
   // The declaration is shown only if it leads to members that this entry does not list.
   const hasBase = extendsEntry || signature.endsWith(' extends Error');
@@ -255,10 +254,27 @@ function renderAlias(
   const fields = ownMembers.map((member) => {
     const own = checker.getTypeOfSymbol(member);
     const whole = own === undefined ? 'unknown' : checker.typeToString(own, undefined, WHOLE_TYPE);
-    const shown = shorten(whole.replace(/ \| undefined\b/g, '').replaceAll('readonly ', ''));
+    const plain = whole.replace(/ \| undefined\b/g, '').replaceAll('readonly ', '');
+    const shown = shorten(own === undefined ? plain : (spellOutObject(checker, own) ?? plain));
     return `- ${toCode(`${member.name}${member.flags & SymbolFlags.Optional ? '?' : ''}: ${shown}`)}`;
   });
   return [...blocks, fields.sort().join('\n')].filter(Boolean);
+}
+
+/** The compiler prints an object with required and optional options as an intersection of two types. */
+function spellOutObject(checker: Checker, type: Type): string | null {
+  const variants = type.isUnionType() ? type.getTypes() : [type];
+  const object = variants.find((variant) => variant.isIntersectionType());
+  if (object === undefined) return null;
+
+  const print = (each: Type): string =>
+    checker.typeToString(each, undefined, WHOLE_TYPE).replace(/ \| undefined\b/, '');
+  const fields = checker.getPropertiesOfType(object).map((field) => {
+    const mark = field.flags & SymbolFlags.Optional ? '?' : '';
+    return `${field.name}${mark}: ${print(checker.getTypeOfSymbol(field) as Type)}`;
+  });
+  const others = variants.filter((variant) => variant !== object).map(print);
+  return [`{ ${fields.join('; ')} }`, ...others.filter((text) => text !== 'undefined')].join(' | ');
 }
 
 /** Replaces nested objects by `object`, the innermost first, until the type is short enough to read. */
@@ -290,4 +306,5 @@ const commentOf = (node: Node): string =>
     .replace(/\s*\n\s*\*?/g, ' ')
     .replace('@throws', '**Throws**')
     .replace(/\s+/g, ' ')
+    .replace(/^(.*?) ?@beta .*/, '**Preview.** $1')
     .trim();

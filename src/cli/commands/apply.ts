@@ -35,7 +35,7 @@ export const command = (): Command =>
   addRolloutOptions(
     createClusterCommand(
       'apply',
-      'The command waits for the outcome, and exits with 1 after a failure. A file with a name is an application, which owns its services, volumes and schedules, and is deployed as a whole or not at all.',
+      'The command waits for the outcome, and exits with 1 after a failure. A file with a name is an application, which owns its services, volumes and schedules, and is deployed as a whole or not at all. Applications, services and volumes are a preview.',
     )
       .argument('[file]', 'the file to apply, in YAML or JSON; use - to read stdin')
       .option(

@@ -6,7 +6,10 @@ import { checkOptions } from '../check-options.js';
 import { type DeploymentOptions, waitForDeployment } from '../deployment.js';
 import { createList, type List } from '../list.js';
 
-/** An application, with the ids of what it owns and the caller can see. */
+/**
+ * An application, with the ids of what it owns and the caller can see.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface ApplicationView {
   /** The `name` in its file. */
   readonly name: string;
@@ -25,27 +28,34 @@ export interface ApplyOptions {
   /**
    * Removes the services and schedules that are no longer in the application's manifest. Volumes
    * are never removed.
+   * @beta This is a preview, which may change in any release.
    */
   readonly prune?: boolean | undefined;
   /**
    * What to do if something with the same name already exists and belongs to no application. With
    * true, the application takes it over. With false, the application creates its own beside it. By
    * default, the manifest is refused.
+   * @beta This is a preview, which may change in any release.
    */
   readonly adopt?: boolean | undefined;
   /**
    * Allows changing a service that has a volume, even if the service was applied from another
    * manifest without a name.
+   * @beta This is a preview, which may change in any release.
    */
   readonly replace?: boolean | undefined;
   /**
    * Identifies this manifest among the manifests without a name, so that it can change its own
    * services with volumes without `replace`. `quorate apply` passes the path of the file.
+   * @beta This is a preview, which may change in any release.
    */
   readonly source?: string | undefined;
 }
 
-/** `client.applications`: what `client.apply` has created from manifests with a name. */
+/**
+ * `client.applications`: what `client.apply` has created from manifests with a name.
+ * @beta This is a preview, which may change in any release.
+ */
 export class ApplicationsApi {
   readonly #caller: Caller;
 

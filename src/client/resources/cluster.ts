@@ -140,6 +140,7 @@ export class ClusterApi {
   /**
    * The first page of the dashboard: managers, nodes, queues, alerts, and how many tasks ended in
    * the last hour. Up to a second old.
+   * @internal
    */
   getOverview(): Promise<Overview> {
     return this.#caller.request('getOverview', {});
@@ -148,6 +149,7 @@ export class ClusterApi {
   /**
    * How many tasks finished in each interval of a range (default `1h`), in all queues or in one.
    * Deleted tasks count too. Counts before `completeSince` may be too low, as after a restart.
+   * @internal
    */
   getThroughput(query: QueryOf<'getThroughput'> = {}): Promise<Throughput> {
     return this.#caller.request('getThroughput', { query });

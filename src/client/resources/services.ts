@@ -15,7 +15,10 @@ import type { List } from '../list.js';
 import { type RolloutOptions, waitForRollout } from '../rollout.js';
 import { expandDefinition } from '../short-forms.js';
 
-/** `client.services`: programs and containers that are kept running. */
+/**
+ * `client.services`: programs and containers that are kept running.
+ * @beta This is a preview, which may change in any release.
+ */
 export class ServicesApi {
   readonly #caller: Caller;
 

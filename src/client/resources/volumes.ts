@@ -8,7 +8,10 @@ import { checkOptions } from '../check-options.js';
 import { createList, type List } from '../list.js';
 import type { OperationResult } from '../retry.js';
 
-/** For the calls that wait for a task which backs up or restores volumes. */
+/**
+ * For the calls that wait for a task which backs up or restores volumes.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface VolumeTaskOptions {
   /** Called with the id of the task, with which you can read the task's log or cancel the task. */
   readonly onTask?: (taskId: string) => void;
@@ -57,7 +60,10 @@ export function listRestoreWarnings({ result }: Pick<TaskView, 'result'>): strin
   return [...new Set(result?.output?.match(/(?<=^warning: ).*/gm))];
 }
 
-/** `client.volumes`: named directories whose data outlives a task. */
+/**
+ * `client.volumes`: named directories whose data outlives a task.
+ * @beta This is a preview, which may change in any release.
+ */
 export class VolumesApi {
   readonly #caller: Caller;
   readonly #waitFor: (taskId: string) => Promise<TaskView>;

@@ -74,7 +74,10 @@ export class WorkflowsApi<Work extends AnyWork = AnyWork> {
     );
   }
 
-  /** Returns a summary of a workflow in at most 60 stages. Throws QuorateError workflowNotFound. */
+  /**
+   * Returns a summary of a workflow in at most 60 stages. Throws QuorateError workflowNotFound.
+   * @internal
+   */
   getGraph(id: string): Promise<WorkflowGraph> {
     return this.#caller.request('getWorkflowGraph', { params: { id } });
   }

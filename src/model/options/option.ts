@@ -98,6 +98,8 @@ interface Details {
   readonly syntax?: Syntax | undefined;
   /** The cluster version that the option needs (versions.ts), if that is not the oldest. */
   readonly since?: number;
+  /** The option belongs to the preview (docs/stability.md). */
+  readonly preview?: true;
 }
 
 /** One option. `Default` is undefined for a required field of an object. */

@@ -289,6 +289,7 @@ export const TASK_ROWS = {
     description:
       'The volumes that the task uses. A volume is a directory on one node that outlives the task, and the task will run on that node',
     see: 'volumes.md',
+    preview: true,
     flag: 'volume',
     syntax: 'volume',
     traits: ['placement', 'service'],

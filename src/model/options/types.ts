@@ -6,6 +6,7 @@
 
 import { formatExactDuration, toMilliseconds } from '../durations.js';
 import { ID_PATTERN } from '../ids.js';
+import { PREVIEW } from '../stability.js';
 import type { ClusterTime } from '../time.js';
 import {
   documentRow,
@@ -207,10 +208,12 @@ const orNull = (schema: Schema): Schema => {
 export const requestSchemaOf = (row: Row): Schema => ({
   ...row.schema,
   description: documentRow(row),
+  ...(row.preview && PREVIEW),
 });
 export const viewSchemaOf = (row: Row): Schema => ({
   ...(row.default === null ? orNull(row.viewSchema) : row.viewSchema),
   description: documentRow(row),
+  ...(row.preview && PREVIEW),
 });
 
 type RequiredInputs<Fields extends Rows> = {

@@ -69,7 +69,10 @@ export const VolumeDefinitionSchema = Closed({
     ),
   ),
 });
-/** The settings of a volume in a file. */
+/**
+ * The settings of a volume in a file.
+ * @beta This is a preview, which may change in any release.
+ */
 export type VolumeDefinition = Static<typeof VolumeDefinitionSchema>;
 
 export const VolumeBackupStatusSchema = Type.Object({
@@ -98,7 +101,10 @@ export const VolumeBackupStatusSchema = Type.Object({
     }),
   ),
 });
-/** The state of the backups of a volume, with its last good backup. */
+/**
+ * The state of the backups of a volume, with its last good backup.
+ * @beta This is a preview, which may change in any release.
+ */
 export type VolumeBackupStatus = Static<typeof VolumeBackupStatusSchema>;
 
 export const VolumeBackupsResponseSchema = Type.Object({ backups: Type.Array(StoredBackupSchema) });
@@ -178,7 +184,10 @@ export const RestorePlanSchema = Type.Object({
   isTest: Type.Optional(IsTest),
   warnings: Type.Array(Type.String()),
 });
-/** What a restore of a volume would do. */
+/**
+ * What a restore of a volume would do.
+ * @beta This is a preview, which may change in any release.
+ */
 export type RestorePlan = Static<typeof RestorePlanSchema>;
 
 export const RestoreBodySchema = Closed({

@@ -53,6 +53,7 @@ export const accessRoutes = {
     where: 'leader',
     role: 'certificate',
     scoped: 'filter',
+    preview: true,
     summary: 'Issue or renew the certificate of a worker or manager',
   },
   createNodeToken: {
@@ -61,6 +62,7 @@ export const accessRoutes = {
     where: 'leader',
     role: 'certificate',
     scoped: 'filter',
+    preview: true,
     summary:
       'Claim a node with a secret instead of a certificate, for a worker behind a proxy. The worker then sends `authorization: Node NODE SECRET`',
   },

@@ -9,6 +9,7 @@ const WORKER = {
   role: 'worker',
   scoped: 'filter',
   onWorkerConnection: true,
+  preview: true,
 } as const;
 
 export const nodeRoutes = {

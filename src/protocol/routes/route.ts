@@ -54,6 +54,8 @@ export interface Route {
   readonly onWorkerConnection?: true;
   /** Only other managers or the dashboard need the route, so any release may change the route. */
   readonly internal?: true;
+  /** The route belongs to the preview (docs/stability.md), although its resource does not. */
+  readonly preview?: true;
   readonly summary: string;
 }
 

@@ -68,7 +68,8 @@ export const DeviceIds = Type.Record(
   { maxProperties: 64, ...closed },
 );
 
-export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
+export const Nullable = <T extends Type.TSchema>(schema: T, options: Type.TSchemaOptions = {}) =>
+  Type.Union([schema, Type.Null()], options);
 
 /** Present if an error is about one field of the request. */
 export const FieldProblemFields = {

@@ -69,7 +69,10 @@ export const DeploymentViewSchema = Type.Object({
     }),
   ),
 });
-/** The changes of one `apply` or rollback to an application, and their outcome. */
+/**
+ * The changes of one `apply` or rollback to an application, and their outcome.
+ * @beta This is a preview, which may change in any release.
+ */
 export type DeploymentView = Static<typeof DeploymentViewSchema>;
 
 export const DeploymentsResponseSchema = Type.Object({

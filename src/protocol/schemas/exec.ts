@@ -16,7 +16,10 @@ const Base64 = Type.String({
 const Cells = Type.Integer({ minimum: 1, maximum: 65_535 });
 
 const TerminalSizeSchema = Closed({ columns: Cells, rows: Cells });
-/** The size of a terminal, in characters. */
+/**
+ * The size of a terminal, in characters.
+ * @beta This is a preview, which may change in any release.
+ */
 export type TerminalSize = Static<typeof TerminalSizeSchema>;
 
 export const CreateExecBodySchema = Closed({

@@ -40,5 +40,8 @@ export const ProbationViewSchema = Type.Object(
       'How each handler has done in the latest update. Missing until a worker of the new version has registered, and if that update has no probation. The list of all services has it only during the rollout',
   },
 );
-/** How each handler has done on the new version of a service that runs workers. */
+/**
+ * How each handler has done on the new version of a service that runs workers.
+ * @beta This is a preview, which may change in any release.
+ */
 export type ProbationView = Static<typeof ProbationViewSchema>;

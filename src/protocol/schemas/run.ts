@@ -2,6 +2,7 @@
 
 import { Type } from 'typebox';
 import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.js';
+import { PREVIEW } from '../../model/stability.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { Closed, closed, Id } from './common.js';
 import { requestFields } from './options.js';
@@ -54,11 +55,19 @@ export const RunSchema = Type.Union([
     argv: Type.Unsafe<readonly string[]>({ ...WORDS.schema, minItems: 1 }),
     ...requestFields(PROGRAM_ROWS),
   }),
-  Closed({
-    type: Type.Literal('container'),
-    image: Type.String({ minLength: 1, maxLength: MAX_IMAGE_CHARS }),
-    ...requestFields(CONTAINER_ROWS),
-  }),
+  Type.Object(
+    {
+      type: Type.Literal('container'),
+      image: Type.String({
+        ...PREVIEW,
+        minLength: 1,
+        maxLength: MAX_IMAGE_CHARS,
+        description: 'The image of the container',
+      }),
+      ...requestFields(CONTAINER_ROWS),
+    },
+    { ...closed, ...PREVIEW },
+  ),
   Closed({
     type: Type.Literal('handler'),
     name: Id,

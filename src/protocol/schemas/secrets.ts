@@ -30,7 +30,10 @@ export const SecretViewSchema = Type.Object({
       'The services that use a different version of the secret, and will keep doing so until you apply or restart them',
   }),
 });
-/** A secret of an application. No response has its value. */
+/**
+ * A secret of an application. No response has its value.
+ * @beta This is a preview, which may change in any release.
+ */
 export type SecretView = Static<typeof SecretViewSchema>;
 
 export const SecretsResponseSchema = Type.Object({
@@ -60,7 +63,10 @@ export const SetSecretsResultSchema = Type.Object({
     Type.Object({ code: Type.Enum(['secretsNotBackedUp']), text: Type.String() }),
   ),
 });
-/** The secrets that were set, and which of them have changed. */
+/**
+ * The secrets that were set, and which of them have changed.
+ * @beta This is a preview, which may change in any release.
+ */
 export type SetSecretsResult = Static<typeof SetSecretsResultSchema>;
 
 export const RevertSecretBodySchema = Closed({

@@ -28,6 +28,7 @@ import {
   ROLLOUT_STATES,
   SERVICE_ID_PATTERN,
 } from '../../model/service.js';
+import { PREVIEW } from '../../model/stability.js';
 import { VolumeDefinitionSchema } from '../backups/volume-schemas.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';
 import {
@@ -276,12 +277,19 @@ export const ServiceDefinitionSchema = OptionalFields(
   },
   'Programs or containers that are kept running',
 );
-/** A service as it is written in a file (docs/guides/services.md). */
+/**
+ * A service as it is written in a file (docs/guides/services.md).
+ * @beta This is a preview, which may change in any release.
+ */
 export type ServiceDefinition = Static<typeof ServiceDefinitionSchema>;
 
-const ByName = <Value extends TSchema>(pattern: string, value: Value) =>
+const ByName = <Value extends TSchema>(pattern: string, value: Value, options = {}) =>
   Type.Unsafe<Readonly<Record<string, Static<Value>>>>(
-    Type.Record(Type.String({ pattern }), value, { maxProperties: MAX_SERVICES, ...closed }),
+    Type.Record(Type.String({ pattern }), value, {
+      maxProperties: MAX_SERVICES,
+      ...closed,
+      ...options,
+    }),
   );
 const { id: _, ...ScheduleFields } = ScheduleBodySchema.properties;
 
@@ -289,14 +297,17 @@ const { id: _, ...ScheduleFields } = ScheduleBodySchema.properties;
 export const ManifestSchema = OptionalFields(
   {
     name: Type.String({
+      ...PREVIEW,
       pattern: APPLICATION_PATTERN,
       description: 'Makes the file an application, which owns its services, volumes and schedules',
     }),
     singleNode: Type.Boolean({
+      ...PREVIEW,
       description: 'Keeps the services, schedules and volumes of the application on one node',
     }),
     secrets: Type.Unsafe<readonly string[]>(
       Type.Array(ApplicationSecretName, {
+        ...PREVIEW,
         maxItems: MAX_SECRET_NAMES,
         description:
           'The secrets that the cluster stores for the application. If a service uses a secret that is not listed here, the value comes from a file on the worker',
@@ -310,13 +321,14 @@ export const ManifestSchema = OptionalFields(
       }),
       {
         ...closed,
+        ...PREVIEW,
         maxProperties: MAX_REGISTRIES,
         description:
           "The logins for pulling the application's images, by the host name of the registry",
       },
     ),
-    services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
-    volumes: ByName(VOLUME_NAME_PATTERN, VolumeDefinitionSchema),
+    services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema, PREVIEW),
+    volumes: ByName(VOLUME_NAME_PATTERN, VolumeDefinitionSchema, PREVIEW),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
     // An id of at most 96 characters, because a schedule's id prefixes the ids of its tasks.
     schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),
@@ -451,7 +463,10 @@ const InstanceViewSchema = Type.Object({
     Type.Number({ description: 'If the instance has failed, this is when it will be replaced' }),
   ),
 });
-/** One instance of a service. */
+/**
+ * One instance of a service.
+ * @beta This is a preview, which may change in any release.
+ */
 export type InstanceView = Static<typeof InstanceViewSchema>;
 
 const FailureFields = {
@@ -546,7 +561,10 @@ const ServiceSummarySchema = Type.Object({
   createdAt: Type.Number(),
   revision: Type.Integer(),
 });
-/** The state of a service, without its instances. */
+/**
+ * The state of a service, without its instances.
+ * @beta This is a preview, which may change in any release.
+ */
 export type ServiceSummary = Static<typeof ServiceSummarySchema>;
 
 export const ServiceViewSchema = Type.Object({
@@ -574,7 +592,10 @@ export const ServiceViewSchema = Type.Object({
     description: 'The most recent failures of instances, oldest first',
   }),
 });
-/** A service with its definition, instances and latest failures. */
+/**
+ * A service with its definition, instances and latest failures.
+ * @beta This is a preview, which may change in any release.
+ */
 export type ServiceView = Static<typeof ServiceViewSchema>;
 
 export const ServicesResponseSchema = Type.Object({
@@ -589,7 +610,10 @@ const EndpointSchema = Type.Object({
   host: Type.String(),
   ports: Ports,
 });
-/** Where a healthy instance listens. */
+/**
+ * Where a healthy instance listens.
+ * @beta This is a preview, which may change in any release.
+ */
 export type ServiceEndpoint = Static<typeof EndpointSchema>;
 export const EndpointsResponseSchema = Type.Object({ endpoints: Type.Array(EndpointSchema) });
 

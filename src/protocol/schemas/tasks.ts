@@ -25,6 +25,7 @@ import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js
 import { MAX_TIME_MARKS } from '../../model/output-times.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { INTERNAL, PREVIEW } from '../../model/stability.js';
 import { UNDO_STATES } from '../../model/undo.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import {
@@ -325,9 +326,11 @@ export const TaskViewFields = {
   }),
   cancelRequested: Type.Boolean(),
   deadlineMissed: Type.Boolean({
+    ...INTERNAL,
     description: 'Whether the task is being stopped because it has missed its deadline',
   }),
   evicted: Type.Boolean({
+    ...INTERNAL,
     description:
       'Whether the task is being stopped because of a drain of its node, or because of preemption',
   }),
@@ -343,13 +346,16 @@ export const TaskViewFields = {
           'Set while an exclusive attempt has been given up, but its lease has not run out yet. It says how the attempt will end',
       },
     ),
+    INTERNAL,
   ),
   rejections: Type.Unsafe<TaskStatus['rejections']>(
     Type.Array(Type.Object({ nodeId: Type.String(), variant: Nullable(Type.String()) }), {
+      ...INTERNAL,
       description: 'The nodes that were unable to run the task',
     }),
   ),
   stuckAt: Type.Number({
+    ...INTERNAL,
     description:
       "If the task's code is still running after its stop timeout, this is when that was noticed. Otherwise it is 0",
   }),
@@ -362,7 +368,7 @@ export const TaskViewFields = {
   /** When the wait before the next attempt ends, or 0 if there is no such wait. */
   backoffUntil: Type.Number(),
   /** A task that may have killed its worker runs alone until this time. It is 0 for other tasks. */
-  quarantinedUntil: Type.Number(),
+  quarantinedUntil: Type.Number(INTERNAL),
   submittedAt: Type.Number(),
   retriedAt: Type.Number({
     description:
@@ -370,7 +376,7 @@ export const TaskViewFields = {
   }),
   finishedAt: Nullable(Type.Number()),
   revision: Type.Integer(),
-  submittedRevision: Type.Integer(),
+  submittedRevision: Type.Integer(INTERNAL),
   progress: Nullable(ProgressSchema),
   attempts: Type.Array(AttemptSchema),
   result: Nullable(AttemptResultSchema),
@@ -395,6 +401,7 @@ const OptionalViewFieldsSchema = Type.Partial(
       ),
     ),
     undo: Type.Enum(UNDO_STATES, {
+      ...PREVIEW,
       description:
         "Only set if the task's steps have an `undo`, and the task has failed or was cancelled. `running` means that the task is being undone, and `done` that it has been undone. `outstanding` means that the task has ended, although an `undo` has not run or has failed",
     }),
@@ -405,11 +412,13 @@ const OptionalViewFieldsSchema = Type.Partial(
         'If this workflow holds the children of a handler, this is the task that runs the handler',
     }),
     serviceId: Type.String({
+      ...PREVIEW,
       description:
         'The service that the task belongs to, if the task is an instance or a `beforeRollout` task',
     }),
     scheduleId: Type.String({ description: 'The schedule that has submitted the task' }),
     canChange: Type.Boolean({
+      ...INTERNAL,
       description: 'Whether the caller may cancel and retry this workflow or array',
     }),
     preemption: Type.Object(

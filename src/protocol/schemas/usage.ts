@@ -63,7 +63,10 @@ export const ServiceUsageSchema = Type.Object({
   measured: Type.Integer({ description: 'How many of the running instances have been measured' }),
   ...FIGURES,
 });
-/** The sums over the measured instances of a service. All figures are null if none is measured. */
+/**
+ * The sums over the measured instances of a service. All figures are null if none is measured.
+ * @beta This is a preview, which may change in any release.
+ */
 export type ServiceUsage = Static<typeof ServiceUsageSchema>;
 
 export const UsageSchema = Type.Object({

@@ -57,7 +57,10 @@ export const SetAsideCopySchema = Type.Object({
   }),
 });
 const SetAsideViewSchema = Type.Object({ ...SetAsideCopySchema.properties, nodeId: Type.String() });
-/** The data of a volume that was replaced. It stays on its node until somebody deletes it. */
+/**
+ * The data of a volume that was replaced. It stays on its node until somebody deletes it.
+ * @beta This is a preview, which may change in any release.
+ */
 export type SetAsideView = Static<typeof SetAsideViewSchema>;
 
 export const VolumeDeletionSchema = Type.Object({
@@ -71,7 +74,10 @@ export const VolumeDeletionSchema = Type.Object({
     }),
   ),
 });
-/** What has become of the files of a deleted volume. */
+/**
+ * What has become of the files of a deleted volume.
+ * @beta This is a preview, which may change in any release.
+ */
 export type VolumeDeletion = Static<typeof VolumeDeletionSchema>;
 export const DeleteVolumeResponseSchema = Type.Object({
   ...VolumeDeletionSchema.properties,
@@ -103,7 +109,10 @@ export const VolumeViewSchema = Type.Object({
     }),
   ),
 });
-/** A directory of one node that outlives the tasks which mount it. */
+/**
+ * A directory of one node that outlives the tasks which mount it.
+ * @beta This is a preview, which may change in any release.
+ */
 export type VolumeView = Static<typeof VolumeViewSchema>;
 
 export const VolumesResponseSchema = Type.Object({

@@ -14,7 +14,10 @@ import {
 import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
 import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
 
-/** What the containers of tasks may use on this machine. */
+/**
+ * What the containers of tasks may use on this machine.
+ * @beta This is a preview, which may change in any release.
+ */
 export interface ContainerPolicy {
   /** The directories from which containers may mount files and directories, or null for any. */
   readonly mounts: readonly string[] | null;

@@ -22,6 +22,9 @@ class PostponeError(Exception):
 
     `delay` is a string such as "30s", a timedelta, or a number of seconds. If you set `queue` or
     `group`, no other task of the task's queue or group will start during the delay either.
+
+    Unlike in TypeScript, a bare number means seconds. The numbers in `Task.fields` are milliseconds,
+    so pass such a number as `timedelta(milliseconds=...)`.
     """
 
     def __init__(self, delay: str | float | timedelta, *, queue: bool = False, group: bool = False) -> None:

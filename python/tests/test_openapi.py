@@ -70,7 +70,7 @@ class OpenApiTests(unittest.TestCase):
         # The OpenAPI document lists no codes. This page is generated from the same table as the API.
         known = set(re.findall(r"^(?:\| |#+ )`?(\w+)", (ROOT / "docs/reference/errors.md").read_text(), re.M))
         self.assertGreater(len(used), 20)
-        self.assertEqual(used - known - {"waitTimeout", "invalidPayload"}, set())
+        self.assertEqual(used - known - {"invalidPayload"}, set())
 
     def test_conclusive_codes_are_those_of_the_typescript_client(self):
         source = (ROOT / "src/client/refused-repeat.ts").read_text()

@@ -271,10 +271,11 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   }
 
   /** Like waitFor, but if a `coalesce` task is replaced, it waits for the replacement instead. */
-  async waitForLatest(id: string, options: Omit<WaitOptions, 'timeout'> = {}): Promise<TaskView> {
+  async waitForLatest(id: string, options: WaitOptions = {}): Promise<TaskView> {
+    const startedAt = this.caller.context.clock.nowMs();
     let task = await this.waitFor(id, options);
     for (let next = getSuccessor(task); next !== null; next = getSuccessor(task))
-      task = await this.waitFor(next, options);
+      task = await this.#waiter.waitFor(next, options, startedAt);
     return task;
   }
 

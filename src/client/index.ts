@@ -81,6 +81,7 @@ export {
   type ClientMiddleware,
   QuorateClient,
   type QuorateClientOptions,
+  type RunOptions,
 } from './quorate-client.js';
 export type { ApplicationsApi, ApplicationView, ApplyOptions } from './resources/applications.js';
 export type { BackupStoreOptions, BackupsApi } from './resources/backups.js';

@@ -17,6 +17,7 @@ import type { ClientOptions } from './caller.js';
 import { checkJsonInput } from './check-input.js';
 import { checkOptions, type OptionNames } from './check-options.js';
 import { Client } from './client.js';
+import { parseDurationOption } from './duration.js';
 import { TaskFailedError, TasksRejectedError, toRefusedResult } from './errors.js';
 import { GroupOrder, getOrderKey } from './group-order.js';
 import type {
@@ -75,6 +76,15 @@ const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
   clock: true,
   random: true,
 };
+
+/** The options of `run`, beside those of its task. */
+export interface RunOptions extends Omit<WaitOptions, 'timeout'> {
+  /**
+   * How long to wait for the result after the submit: `'30s'`, or milliseconds. The task continues
+   * when this time has passed. Default: no limit.
+   */
+  readonly waitTimeout?: number | string | undefined;
+}
 
 /** What happens to a task after it has passed the middleware and the checks. */
 interface SubmitOptions {
@@ -250,19 +260,18 @@ export class QuorateClient<
    *
    * If `signal` aborts, the task is cancelled. There are two exceptions: a task that another
    * caller has also submitted, by its id or unique key, and a `coalesce` task. Once the task
-   * is submitted, `run` keeps waiting through an outage of any length, so pass a `signal` if you
-   * need a time limit.
-   * @throws TaskFailedError with the error that the handler threw; the signal's reason; and any
-   * error of submit() and waitFor(). A QuorateError has the id of the task in `taskId`.
+   * is submitted, `run` keeps waiting through an outage of any length, so pass `waitTimeout`
+   * if you need a time limit. The option `timeout` limits each attempt of the task, and not the wait.
+   * @throws TaskFailedError with the error that the handler threw; WaitTimeoutError; the signal's
+   * reason; and any error of submit() and waitFor(). A QuorateError has the id of the task in
+   * `taskId`.
    */
   async run<Name extends NameOf<HandlerMap>>(
     name: Name,
-    ...[input, options]: HandlerArgs<
-      InputOf<HandlerMap, Name>,
-      TaskOptions & Omit<WaitOptions, 'timeout'>
-    >
+    ...[input, options]: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions & RunOptions>
   ): Promise<ResultOf<HandlerMap, Name>> {
-    const { signal, onProgress, ...rest } = options ?? {};
+    const { signal, onProgress, waitTimeout = Number.POSITIVE_INFINITY, ...rest } = options ?? {};
+    const timeout = parseDurationOption('waitTimeout', waitTimeout);
     signal?.throwIfAborted();
 
     const request = {
@@ -275,14 +284,15 @@ export class QuorateClient<
     // Without them, the manager may hold its response until the task has a result.
     const isObserved =
       signal !== undefined || onProgress !== undefined || this.#middleware.length > 0;
-    const awaitsResult = !isObserved;
+    // The time that the manager holds its response would not count towards `waitTimeout`.
+    const awaitsResult = !isObserved && timeout === Number.POSITIVE_INFINITY;
     const submitted = await this.#submitInGroupOrder({ ...request, name, input }, awaitsResult);
     if (submitted.state === 'succeeded' && submitted.result !== undefined)
       return submitted.result.value as ResultOf<HandlerMap, Name>;
 
     const { id } = submitted;
     try {
-      const task = await this.waitForLatest(id, { signal, onProgress });
+      const task = await this.waitForLatest(id, { signal, onProgress, timeout });
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {

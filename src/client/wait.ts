@@ -37,21 +37,21 @@ export interface WaitOptions {
   readonly onProgress?: ((progress: Progress) => void) | undefined;
 }
 
-/** The task did not finish within the caller's timeout. The task itself continues. */
-export class WaitTimeoutError extends Error {
-  /** A stable code that programs can check, like the `code` of a QuorateError. */
-  readonly code = 'waitTimeout';
+/** The task did not finish within the time of the wait, but continues. The code is `waitTimeout`. */
+export class WaitTimeoutError extends QuorateError {
   /** The id of the task. */
-  readonly taskId: string;
+  declare readonly taskId: string;
   /** The last known state of the task, or null. */
   readonly task: TaskView | null;
   /** The client creates this error after it has waited for `timeoutMs`. */
   constructor(id: string, timeoutMs: number, task: TaskView | null) {
     super(
+      'waitTimeout',
       `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or call explain('${id}') to find out why`,
+      null,
+      { taskId: id },
     );
     this.name = 'WaitTimeoutError';
-    this.taskId = id;
     this.task = task;
   }
 }
@@ -105,12 +105,16 @@ export class TaskWaiter {
     this.#polls = new Semaphore(MAX_POLLS, this.#clock);
   }
 
-  /** See Client.waitFor. */
-  async waitFor(id: string, options: WaitOptions): Promise<TaskView> {
+  /** See Client.waitFor. The timeout counts from `startedAt`. */
+  async waitFor(
+    id: string,
+    options: WaitOptions,
+    startedAt = this.#clock.nowMs(),
+  ): Promise<TaskView> {
     checkOptions('waitFor', options, { signal: true, timeout: true, onProgress: true });
     const { signal, timeout, onProgress } = options;
     const timeoutMs = parseDurationOption('timeout', timeout ?? Number.POSITIVE_INFINITY);
-    const deadlineAt = this.#clock.nowMs() + timeoutMs;
+    const deadlineAt = startedAt + timeoutMs;
     // A program can use one signal for many waits, so Node.js must not warn of a listener leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
 

@@ -61,6 +61,7 @@ export const API_ERRORS = {
   orderConflict: { status: 409, title: 'The queue cannot become ordered now' },
   queueFull: { status: 429, title: 'The queue has too many pending tasks' },
   deadlineExceeded: { status: 409, title: 'The task cannot meet its deadline' },
+  waitTimeout: { status: 409, title: 'The task has not finished in time' },
   nodeNotFound: { status: 404, title: 'There is no such node' },
   sessionSuperseded: { status: 409, title: 'Another registration took over this node' },
   nodeConflict: { status: 409, title: 'Another worker serves this node' },

@@ -84,6 +84,7 @@ function toApiExitCode(error: QuorateError): number {
     case 'rolloutFailed':
     case 'rolloutIncomplete':
     case 'drainIncomplete':
+    case 'waitTimeout':
       return EXIT.failed;
     case 'overloaded':
       return EXIT.unreachable;

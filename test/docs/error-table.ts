@@ -282,6 +282,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The new version of a service did not become healthy, its `beforeRollout` task failed, or another version replaced it during the rollout',
     'Read the cause and the output in the message, and apply a corrected version',
   ],
+  waitTimeout: [
+    'api',
+    'The client has stopped waiting for a task, and has thrown a `WaitTimeoutError`. The task continues',
+    'Wait again, or cancel the task. If the task is pending, `quorate explain ID` shows why',
+  ],
   rolloutIncomplete: [
     'api',
     'The rollout did not finish within the time that you waited for it. The rollout continues',

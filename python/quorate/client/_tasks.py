@@ -28,7 +28,11 @@ class Task:
     id: str
     state: TaskState
     fields: dict[str, Any] = field(repr=False)
-    """The whole TaskView of docs/openapi.json, such as `progress` and `attempts`."""
+    """The whole TaskView of docs/openapi.json, such as `progress` and `attempts`.
+
+    Its durations and times are in milliseconds, whereas a number that you pass means seconds. To
+    reuse a duration, write `timeout=timedelta(milliseconds=task.fields["timeout"])`.
+    """
 
     @property
     def is_finished(self) -> bool:
@@ -40,15 +44,19 @@ class Task:
         """What its handler has returned: JSON or bytes. None unless it has succeeded."""
         result = self.fields["result"] or {}
         if "payloadError" in result:
-            error = QuorateError(f"task {self.id}: {result['payloadError']}", code="invalidPayload")
-            error.task_id = self.id
-            raise error
+            raise InvalidPayloadError(f"task {self.id}: {result['payloadError']}")
         return base64.b64decode(result["payload"]["data"]) if "payload" in result else result.get("value")
 
     @property
     def error(self) -> str | None:
         """Why it has failed, or None."""
         return (self.fields["result"] or {}).get("error")
+
+
+class InvalidPayloadError(Exception):
+    """The result of a task cannot be read, because it is not what its worker declared."""
+
+    code = "invalidPayload"
 
 
 class TaskFailedError(Exception):

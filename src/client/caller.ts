@@ -12,7 +12,10 @@ import { mapTasks } from './short-forms.js';
 import { withPayload } from './task-payloads.js';
 
 export interface ClientOptions {
-  /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
+  /**
+   * Some managers, each as a base URL or as HOST:PORT, which means https if the token is for a
+   * cluster with TLS. The client finds the other managers.
+   */
   readonly managers: readonly string[];
   /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
   readonly requestTimeout?: number | string;

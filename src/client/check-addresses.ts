@@ -1,4 +1,5 @@
 import { shareAcrossCopies } from '../model/shared-class.js';
+import { parseEndpoint } from '../shared/endpoint.js';
 
 /** An address of a manager is not valid. */
 export class AddressError extends TypeError {
@@ -13,11 +14,12 @@ function isBaseUrl({ protocol, pathname, search, hash }: URL): boolean {
   return /^http(s|\+unix)?:$/.test(protocol) && endsAfterHost;
 }
 
-function checkAddress(address: string): void {
-  const url = URL.canParse(address) ? new URL(address) : null;
+function toBaseUrl(address: string, scheme: string): string {
+  const whole = parseEndpoint(address) === null ? address : `${scheme}://${address}`;
+  const url = URL.canParse(whole) ? new URL(whole) : null;
   if (url === null || !isBaseUrl(url))
     throw new AddressError(
-      `managers: ${JSON.stringify(address)} is not the base URL of a manager, such as http://127.0.0.1:7101`,
+      `managers: ${JSON.stringify(address)} is not the base URL of a manager, or its HOST:PORT, such as http://127.0.0.1:7101`,
     );
 
   // The address is not in the message, because the password would end up in logs.
@@ -25,16 +27,17 @@ function checkAddress(address: string): void {
     throw new AddressError(
       'managers: an address contains a user or password: remove it, and use a token instead',
     );
+  return whole;
 }
 
-/** Checks the option `managers` of a client or worker. Throws AddressError. */
-export function checkAddresses(addresses: readonly string[]): void {
+/** Returns the base URLs for the option `managers` of a client or worker. Throws AddressError. */
+export function parseAddresses(addresses: readonly string[], usesTls: boolean): string[] {
   // Callers without TypeScript can pass anything.
   if (!Array.isArray(addresses))
     throw new AddressError(
       'managers: expected an array of base URLs, such as http://127.0.0.1:7101',
     );
-  for (const address of addresses) checkAddress(address);
   if (addresses.length === 0)
     throw new AddressError('managers: give at least one address, such as http://127.0.0.1:7101');
+  return addresses.map((address) => toBaseUrl(address, usesTls ? 'https' : 'http'));
 }

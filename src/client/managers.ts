@@ -25,7 +25,7 @@ import type { RequestResult, UnaryTransport, Unreachable } from '../protocol/tra
 import { UNKNOWN_TERM } from '../protocol/write-stamp.js';
 import type { Clock, Timer } from '../shared/clock.js';
 import { jitter, type Random } from '../shared/random.js';
-import { checkAddresses } from './check-addresses.js';
+import { parseAddresses } from './check-addresses.js';
 import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
 import { ManagerState, NEVER } from './manager-state.js';
 import { isLeaderResponse } from './response.js';
@@ -117,9 +117,9 @@ export class Managers {
     this.#clock = options.clock;
     this.#random = options.random;
 
-    checkAddresses(options.addresses);
-    this.#policy = createAddressPolicy(options.addresses, options.transport.usesSystemCas === true);
-    for (const address of options.addresses) this.#findOrAdd(address, 'given');
+    const addresses = parseAddresses(options.addresses, options.transport.usesTls === true);
+    this.#policy = createAddressPolicy(addresses, options.transport.usesSystemCas === true);
+    for (const address of addresses) this.#findOrAdd(address, 'given');
   }
 
   get addresses(): string[] {

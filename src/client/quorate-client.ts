@@ -150,7 +150,7 @@ export class QuorateClient<
 
   /**
    * Creates the client. No connection is opened until the first call.
-   * @throws AddressError if a manager is not a base URL; QuorateError invalidRequest for an unknown
+   * @throws AddressError if an address is not valid; QuorateError invalidRequest for an unknown
    * option or an invalid duration.
    */
   constructor(options: QuorateClientOptions<HandlerMap>) {

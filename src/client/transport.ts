@@ -16,7 +16,7 @@ import {
   TIMEOUT_HEADER,
 } from '../protocol/routes.js';
 import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
-import { bearer, pinsCa } from '../protocol/token.js';
+import { bearer, needsTls, pinsCa } from '../protocol/token.js';
 import type {
   RequestOptions,
   RequestResult,
@@ -85,6 +85,7 @@ export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint
  */
 export class HttpTransport implements Transport {
   readonly usesSystemCas: boolean;
+  readonly usesTls: boolean;
   #options: HttpTransportOptions & PoolOptions;
   readonly #pools = new Map<string, ConnectionPool>();
   readonly #closing = new AbortController();
@@ -100,6 +101,7 @@ export class HttpTransport implements Transport {
   constructor(options: HttpTransportOptions, createTrust: (signal: AbortSignal) => Trust) {
     const { connectTimeout = '2s', clock = systemClock } = options;
     this.usesSystemCas = options.trust === undefined && !pinsCa(options.token);
+    this.usesTls = options.trust !== undefined || needsTls(options.token);
     this.#options = {
       ...options,
       connectTimeoutMs: parseDurationOption('connectTimeout', connectTimeout),

@@ -43,6 +43,10 @@ export const withSystemCa = (token: string): string =>
 export const hasSystemCa = (token: string | null | undefined): boolean =>
   token?.endsWith('_system') === true;
 
+/** Whether the token belongs to a cluster that is reached over TLS. */
+export const needsTls = (token: string | null | undefined): boolean =>
+  pinsCa(token) || hasSystemCa(token);
+
 /** The authorization header of a worker that has a node token in place of a certificate. */
 export const nodeHeader = (nodeId: string, secret: string): string => `Node ${nodeId} ${secret}`;
 

@@ -64,6 +64,8 @@ export interface WatchOptions {
 export interface Transport {
   /** @internal Whether HTTPS servers are verified with the system's CAs instead of a pinned CA. */
   readonly usesSystemCas?: boolean;
+  /** @internal Whether an address without a scheme means https. */
+  readonly usesTls?: boolean;
   /**
    * Makes one call, without retries. Resolves with the response, the problem, or `unreachable`
    * after at most `timeoutMs`.

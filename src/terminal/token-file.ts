@@ -3,7 +3,7 @@ import { closeSync, existsSync, openSync, readFileSync, rmSync, writeSync } from
 import { Option } from 'commander';
 import type { Redirect } from '../client/pool.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
-import { hasSystemCa, parseToken, pinsCa } from '../protocol/token.js';
+import { needsTls, parseToken } from '../protocol/token.js';
 import { UsageError } from './exit.js';
 
 export interface Credentials {
@@ -73,7 +73,7 @@ function read(file: string, flag: string): string {
 export const baseUrlFor =
   ({ token }: Credentials) =>
   (address: string): string =>
-    `${pinsCa(token) || hasSystemCa(token) ? 'https' : 'http'}://${address}`;
+    `${needsTls(token) ? 'https' : 'http'}://${address}`;
 
 /**
  * Creates a file for a token, which only its owner can read. Call this before the token is made,

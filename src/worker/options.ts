@@ -24,7 +24,7 @@ export interface WorkerOptions {
    * similar name.
    */
   readonly nodeId?: string | undefined;
-  /** Base URLs of one or more managers. */
+  /** One or more managers, each as a base URL or as HOST:PORT, as for `QuorateClient`. */
   readonly managers: readonly string[];
   /** The token, if the managers require one: `quorate tokens create NAME --role worker`. */
   readonly token?: string | undefined;

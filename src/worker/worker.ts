@@ -3,8 +3,9 @@
  * stops them.
  */
 
-import { checkAddresses } from '../client/check-addresses.js';
+import { parseAddresses } from '../client/check-addresses.js';
 import { QuorateError } from '../protocol/errors.js';
+import { needsTls } from '../protocol/token.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import { getDefaultNodeId } from './identity.js';
@@ -40,15 +41,15 @@ export class Worker {
   /**
    * Checks the options and creates the worker. The worker takes no tasks until you call `start()`.
    *
-   * @throws AddressError if a manager's address is not a base URL; QuorateError invalidRequest for
+   * @throws AddressError if a manager's address is not valid; QuorateError invalidRequest for
    * an unknown option.
    */
   constructor(options: WorkerOptions) {
     checkWorkerOptions(options);
     const { nodeId = getDefaultNodeId() } = options;
-    checkAddresses(options.managers);
+    const managers = parseAddresses(options.managers, needsTls(options.token));
 
-    this.#lifecycle = new WorkerLifecycle({ ...options, nodeId }, (closeOptions) =>
+    this.#lifecycle = new WorkerLifecycle({ ...options, nodeId, managers }, (closeOptions) =>
       this.close(closeOptions),
     );
     this.#parts = this.#lifecycle.parts;

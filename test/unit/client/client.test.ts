@@ -280,13 +280,13 @@ t.test(
   },
 );
 
-t.test('managers: anything but a list of base URLs is refused', async (t) => {
+t.test('managers: anything but a list of addresses is refused', async (t) => {
   const clock = new ManualClock();
   const cluster = new FakeCluster(clock);
 
   for (const address of [
     'foo',
-    '127.0.0.1:7101',
+    '127.0.0.1:71010',
     'ftp://h:1',
     'http://h:1/v1',
     'http://h:1?x',

@@ -4,29 +4,18 @@
  * translates between those conditions and the states and pending reasons of the API.
  */
 import type { PendingReason } from '../model/queue.js';
-import {
-  type Condition,
-  listReasons,
-  type PendingCondition,
-  type PendingFilter,
-  REASON_NAMES,
-} from '../model/task-condition.js';
+import { type Condition, listReasons, REASON_NAMES } from '../model/task-condition.js';
 import type { QueueSummary } from '../protocol/schemas/overview.js';
 
-/** The `pendingReason` that lists the tasks in a condition. */
-export const toPendingFilter = (condition: PendingCondition): PendingFilter =>
-  condition === 'blocked' ? 'dependency' : condition;
-
-/**
- * The filter that lists the tasks in a condition. `delayed` is passed as a state, because as a
- * pending reason it would also select retrying tasks.
- */
-export const toListFilter = (
-  condition: Condition,
-): { state: string; pendingReason?: PendingFilter } =>
-  condition === 'retrying' || condition === 'delayed'
-    ? { state: condition }
-    : { state: 'pending', pendingReason: toPendingFilter(condition) };
+/** The filter that lists the tasks in a condition: its reason if it has only one, or else `state`. */
+export function toListFilter(condition: Condition): {
+  state: string;
+  pendingReason?: PendingReason;
+} {
+  if (condition === 'blocked') return { state: 'pending', pendingReason: 'dependency' };
+  if (condition === 'suspended') return { state: 'pending', pendingReason: 'suspended' };
+  return { state: condition };
+}
 
 /** For example `delayed: not due yet`, or only the condition if it has no other reason. */
 export function formatReason(reason: PendingReason): string {

@@ -11,7 +11,7 @@
  * and is listed and counted under both `retrying` and `backlog`.
  */
 
-import { PENDING_REASONS, type PendingReason } from './queue.js';
+import type { PendingReason } from './queue.js';
 
 export const CONDITIONS = ['backlog', 'retrying', 'delayed', 'suspended', 'blocked'] as const;
 export type Condition = (typeof CONDITIONS)[number];
@@ -79,7 +79,7 @@ export function countCondition(queue: QueueCounts, condition: Condition): number
   return listReasons(condition).reduce((sum, reason) => sum + queue.pendingReasons[reason], 0);
 }
 
-// Filtering lists. Both the filter `state` and the filter `pendingReason` accept conditions.
+// Filtering lists.
 
 /** Whether a task matches a filter such as `state=backlog`. Only a pending task has a `reason`. */
 export function matchesCondition(
@@ -95,9 +95,9 @@ export function matchesCondition(
   return !isRetryBackoff && conditionOf(reason) === condition;
 }
 
-/** The values of the filter `pendingReason`: the reasons, and the conditions that cover several. */
-export const PENDING_FILTERS = ['backlog', 'delayed', 'retrying', ...PENDING_REASONS] as const;
-export type PendingFilter = (typeof PENDING_FILTERS)[number];
+/** The conditions that clients of 0.12.0 send as `pendingReason`. Newer clients use `state`. */
+export const FORMER_PENDING_FILTERS = ['backlog', 'delayed', 'retrying'] as const;
+export type PendingFilter = PendingReason | (typeof FORMER_PENDING_FILTERS)[number];
 
 /**
  * Whether a pending task matches a filter such as `pendingReason=limit`. In this filter, `delayed`

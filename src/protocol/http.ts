@@ -4,8 +4,9 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { ABORTED_STEPS_CHOICES } from '../model/history.js';
 import { NODE_ORDERS } from '../model/node-order.js';
-import { PREVIEW } from '../model/stability.js';
-import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
+import { PENDING_REASONS, type PendingReason } from '../model/queue.js';
+import { INTERNAL, PREVIEW } from '../model/stability.js';
+import { CONDITIONS, FORMER_PENDING_FILTERS } from '../model/task-condition.js';
 import { UNDO_STATES } from '../model/undo.js';
 import * as backups from './backups/store-schemas.js';
 import * as volumeBackups from './backups/volume-schemas.js';
@@ -84,10 +85,15 @@ const TaskFilterFields = {
     description:
       'Selects tasks by state. `unfinished` means pending, assigned or running. `retrying` selects the tasks that wait for another try after a failed attempt or step. `backlog`, `delayed`, `suspended` and `blocked` select the pending tasks that the dashboard lists under those names, so `delayed` does not include retrying tasks',
   }),
-  pendingReason: Type.Enum([...PENDING_FILTERS], {
-    description:
-      'Selects the tasks that are pending for this reason. `backlog` stands for paused, limit, capacity, nodeSlowed and noSuchNode. `delayed` stands for scheduled and backoff. `retrying` selects the tasks that wait for a retry, whatever their reason',
-  }),
+  pendingReason: Type.Unsafe<PendingReason>(
+    Type.Union(
+      [Type.Enum([...PENDING_REASONS]), Type.Enum([...FORMER_PENDING_FILTERS], INTERNAL)],
+      {
+        description:
+          'Selects the tasks that are pending for this reason. For a group of reasons, such as `backlog`, use `state`',
+      },
+    ),
+  ),
   nodeId: Id,
   handler: Id,
   queue: Id,

@@ -294,7 +294,12 @@ class Components {
     ...result
   }: JsonObject): JsonObject {
     if (Array.isArray(result['enum'])) result['type'] = typeof result['enum'][0];
-    if (Array.isArray(anyOf)) result['anyOf'] = anyOf.map((branch) => this.convert(branch));
+    if (Array.isArray(anyOf)) {
+      const offered = anyOf
+        .filter((branch) => !branch['x-internal'])
+        .map((branch) => this.convert(branch));
+      Object.assign(result, offered.length === 1 ? offered[0] : { anyOf: offered });
+    }
     if (items) result['items'] = this.convert(items);
     if (properties)
       result['properties'] = Object.fromEntries(

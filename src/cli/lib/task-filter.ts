@@ -3,12 +3,8 @@ import { type Command, Option } from 'commander';
 import type { Client, TaskFilter } from '../../client/client.js';
 import { isFingerprint } from '../../model/error-groups.js';
 import { KIND_FILTERS, type KindFilter } from '../../model/kind.js';
-import {
-  CONDITIONS,
-  type Condition,
-  PENDING_FILTERS,
-  type PendingFilter,
-} from '../../model/task-condition.js';
+import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { CONDITIONS, type Condition } from '../../model/task-condition.js';
 import { UNDO_STATES, type UndoState } from '../../model/undo.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { UsageError } from '../../terminal/exit.js';
@@ -23,7 +19,7 @@ export interface FilterFlags {
   kind?: KindFilter;
   service?: string;
   state?: TaskView['state'] | Condition;
-  pendingReason?: PendingFilter;
+  pendingReason?: PendingReason;
   node?: string;
   handler?: string;
   queue?: string;
@@ -55,8 +51,8 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     command.addOption(
       new Option(
         '--pending-reason <reason>',
-        'only pending tasks that are waiting for this reason. backlog selects all tasks that are due, and delayed selects both scheduled and backoff',
-      ).choices(PENDING_FILTERS),
+        'only pending tasks that are waiting for this reason',
+      ).choices(PENDING_REASONS),
     );
 
   command

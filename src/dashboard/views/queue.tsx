@@ -77,7 +77,7 @@ function Figures({ queue }: { readonly queue: QueueView }) {
   const { name, backlog, oldestDueAgeMs, recent } = queue;
   const window = recent === undefined ? '' : `in ${formatWindow(recent)}`;
   const running = linkTo(['tasks'], { queue: name, state: 'running' });
-  const due = linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: 'backlog' });
+  const due = linkTo(['tasks'], { queue: name, state: 'backlog' });
   const failures = linkTo(['failures'], { queue: name });
 
   const rows: Figure<string>[] = [

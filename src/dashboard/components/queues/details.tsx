@@ -83,8 +83,7 @@ function BottleneckAdvice({
   const isCausedByNodes = (code === 'capacity' && !starvedBy) || code === 'nodeSlowed';
   const backlogAddress = linkTo(['tasks'], {
     queue: name,
-    state: 'pending',
-    pendingReason: 'backlog',
+    state: 'backlog',
   });
   const tasksLink = backlog > 0 && <a href={backlogAddress}>Show the tasks</a>;
 

@@ -140,7 +140,7 @@ function listColumns(queue: string): Column<GroupView>[] {
       cell: (group) => <a href={linkToTasks(group, {})}>{group.name || '(no group)'}</a>,
     },
     countColumn('Running', 'running', { state: 'running' }),
-    countColumn('Backlog', 'backlog', { state: 'pending', pendingReason: 'backlog' }),
+    countColumn('Backlog', 'backlog', { state: 'backlog' }),
     countColumn('Retrying', 'retrying', { state: 'retrying' }),
     {
       title: 'Longest wait',

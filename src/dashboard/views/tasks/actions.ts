@@ -5,11 +5,7 @@ import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
 import type { PendingReason } from '../../../model/queue.js';
 import { listSecretIds } from '../../../model/secret.js';
-import {
-  isCondition,
-  matchesPendingFilter,
-  type PendingFilter,
-} from '../../../model/task-condition.js';
+import { isCondition, matchesCondition } from '../../../model/task-condition.js';
 import { hasFailedUndo } from '../../../model/undo.js';
 import type { BodyOf } from '../../../protocol/http.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
@@ -139,7 +135,11 @@ export function narrow(action: TaskAction, filter: Filter): Filter[] {
 
   // A condition, such as `delayed`, has only unfinished tasks. So narrow it like `pending`, and
   // put the condition back. The API can combine a condition with a pending reason.
-  const pendingFilters = narrowState(action, { ...filter, state: 'pending' });
+  const lists = action.lists.filter(
+    ({ pendingReason }) =>
+      pendingReason === undefined || matchesCondition(state, pendingReason, state === 'retrying'),
+  );
+  const pendingFilters = narrowState({ ...action, lists }, { ...filter, state: 'pending' });
   return pendingFilters.map((narrowed) => ({ ...narrowed, state }));
 }
 
@@ -150,5 +150,5 @@ const narrowState = (action: TaskAction, filter: Filter): Filter[] =>
 function overlaps(list: TaskAction['lists'][number], filter: Filter): boolean {
   if (filter.state !== undefined && filter.state !== list.state) return false;
   if (list.pendingReason === undefined || filter.pendingReason === undefined) return true;
-  return matchesPendingFilter(filter.pendingReason as PendingFilter, list.pendingReason);
+  return filter.pendingReason === list.pendingReason;
 }

@@ -8,17 +8,15 @@ import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task
 import { UNDO_LABELS } from '../../../model/undo.js';
 import { type Tab, Tabs } from '../../components/common.js';
 import { Choice, Field, Form } from '../../components/form.js';
-import { formatReason, toListFilter, toPendingFilter } from '../../conditions.js';
+import { formatReason, toListFilter } from '../../conditions.js';
 import { linkTo, navigate } from '../../router.js';
 import { capitalize, count } from '../../text.js';
 import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
 import type { CountTasks } from './total.js';
 
-/** The title of each value of `pendingReason`: a condition, followed by its reasons. */
+/** The title of each value of `pendingReason`, in the order of their conditions. */
 const PENDING_TITLES: Record<string, string> = {};
 for (const condition of PENDING_CONDITIONS) {
-  // `delayed` is passed as a state instead: see `toListFilter`.
-  if (condition !== 'delayed') PENDING_TITLES[toPendingFilter(condition)] = condition;
   for (const reason of listReasons(condition)) PENDING_TITLES[reason] = formatReason(reason);
 }
 
@@ -97,6 +95,7 @@ const STATE_TITLES = {
   '': 'all',
   retrying: 'retrying',
   delayed: 'delayed',
+  backlog: 'backlog',
   ...PENDING_TITLES,
   ...Object.fromEntries(STATES.map((state) => [state, state])),
   pending: 'pending, for any reason',

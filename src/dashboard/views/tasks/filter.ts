@@ -3,7 +3,8 @@ import { parseDurationMs } from '../../../model/durations.js';
 import { isFingerprint } from '../../../model/error-groups.js';
 import { isId } from '../../../model/ids.js';
 import { KIND_FILTERS } from '../../../model/kind.js';
-import { CONDITIONS, isCondition, PENDING_FILTERS } from '../../../model/task-condition.js';
+import { PENDING_REASONS } from '../../../model/queue.js';
+import { CONDITIONS, isCondition } from '../../../model/task-condition.js';
 import { UNDO_STATES } from '../../../model/undo.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
@@ -94,7 +95,7 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
   kind: oneOf(KIND_FILTERS),
   serviceId: NAME,
   state: oneOf([...STATES, ...CONDITIONS]),
-  pendingReason: oneOf(PENDING_FILTERS),
+  pendingReason: oneOf(PENDING_REASONS),
   text: atMost(256),
   queue: NAME,
   handler: NAME,

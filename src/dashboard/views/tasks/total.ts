@@ -36,7 +36,6 @@ export function useTaskCounts(filter: Filter | null, { cluster, queues }: Overvi
     queue === null ? countConditions(queues)[condition] : countCondition(queue, condition);
   const byReason: Record<string, number> = {
     ...(queue?.pendingReasons ?? queues.delayed),
-    backlog: countIn('backlog'),
     dependency: countIn('blocked'),
   };
 

@@ -2,7 +2,7 @@ import { ANY_TASK, type TaskQuery } from '../../../cluster/queries/pages.js';
 import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import { getSelectedKind } from '../../../model/kind.js';
 import type { Scope } from '../../../model/scope.js';
-import { isCondition } from '../../../model/task-condition.js';
+import { isCondition, type PendingFilter } from '../../../model/task-condition.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from '../../specs/task-options.js';
@@ -14,12 +14,13 @@ export function taskFilter(
   scope: Scope,
 ): TaskQuery {
   const { nodeId, handler, queue, group, key, label, since, until, text } = query;
+  const pendingFilter = query.pendingReason as PendingFilter | undefined;
   return {
     scope,
     kind: getSelectedKind(query),
     serviceId: query.serviceId ?? null,
     state: parseState(query),
-    isRetrying: query.state === 'retrying' || query.pendingReason === 'retrying',
+    isRetrying: query.state === 'retrying' || pendingFilter === 'retrying',
     nodeId: nodeId ?? null,
     handler: handler ?? null,
     queue: queue ?? null,

@@ -274,7 +274,7 @@ function matchesType(schema: JsonSchema, value: unknown): boolean {
 
 /** Says what the schema allows. Each alternative is named once. */
 function expected(schema: JsonSchema, value: unknown): string {
-  const branches = listBranches(schema);
+  const branches = listBranches(schema).filter((branch) => !('x-internal' in branch));
   const tag = findTag(branches.filter(({ type }) => type === 'object'));
   const describe = (branch: JsonSchema): string => {
     const { type = 'value' } = branch;

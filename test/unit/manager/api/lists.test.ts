@@ -341,11 +341,15 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
     return [...page.tasks.map(({ id }) => id), ...rest];
   };
 
-  t.same(await list({ pendingReason: 'backlog' }), ['due', 'held']);
+  t.same(await list({ state: 'backlog' }), ['due', 'held']);
+  t.same(await list({ pendingReason: 'backlog' as never }), ['due', 'held'], 'as 0.12.0 asks');
   t.same(await list({ pendingReason: 'paused', state: 'pending' }), ['held']);
   t.same(await list({ pendingReason: 'dependency' }), ['next']);
   t.equal((await list({ pendingReason: 'scheduled' })).length, 5);
-  await t.rejects(list({ pendingReason: 'backlog', state: 'failed' }), { code: 'invalidRequest' });
+  await t.rejects(list({ pendingReason: 'limit', state: 'failed' }), { code: 'invalidRequest' });
+  await t.rejects(list({ pendingReason: 'other' as never }), {
+    message: /one of (?!.*backlog).*limit/,
+  });
 });
 
 t.test(

@@ -30,7 +30,7 @@ let connected: QuorateClient<typeof handlers> | null = null;
 
 serve<StepLoad & { managers: string[] }, StepTiming>(async ({ managers, ...load }) => {
   if (connected === null) {
-    connected = new QuorateClient({ managers, requestTimeout: '2m', attemptTimeout: '1m' });
+    connected = new QuorateClient({ managers, requestTimeout: '2m', tryTimeout: '1m' });
     const capacity = { slots: load.tasks };
     await new Worker({
       nodeId: 'bench',

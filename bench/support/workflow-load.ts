@@ -30,7 +30,7 @@ let client: QuorateClient | null = null;
 serve<WorkflowLoad & { managers: string[] }, WorkflowTiming>(async (load) => {
   const { managers, shape, tasks, tag, slots } = load;
   if (client === null) {
-    client = new QuorateClient({ managers, requestTimeout: '2m', attemptTimeout: '1m' });
+    client = new QuorateClient({ managers, requestTimeout: '2m', tryTimeout: '1m' });
     for (let index = 0; index < load.workers; index++)
       await new Worker({
         nodeId: `bench-${index}`,

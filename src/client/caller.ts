@@ -20,10 +20,10 @@ export interface ClientOptions {
   /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
   readonly requestTimeout?: number | string;
   /**
-   * The limit for one attempt at one manager: `'5s'` (the default), or milliseconds. While the
+   * The limit for one try at one manager: `'5s'` (the default), or milliseconds. While the
    * cluster is overloaded, a submit gets twice this time.
    */
-  readonly attemptTimeout?: number | string;
+  readonly tryTimeout?: number | string;
   /** The transport. close() does not close it. */
   readonly transport: UnaryTransport;
   /** @internal The source of time and timers, for tests. Default: the system's. */
@@ -68,7 +68,7 @@ export class Caller {
     const clock = options.clock ?? systemClock;
     const random = options.random ?? systemRandom;
     this.timeoutMs = parseDurationOption('requestTimeout', options.requestTimeout ?? '30s');
-    this.#attemptMs = parseDurationOption('attemptTimeout', options.attemptTimeout ?? '5s');
+    this.#attemptMs = parseDurationOption('tryTimeout', options.tryTimeout ?? '5s');
     const managers = new Managers({ addresses: options.managers, transport, clock, random });
     this.context = { transport, managers, clock, random };
   }

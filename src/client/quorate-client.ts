@@ -71,7 +71,7 @@ const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
   handlers: true,
   middleware: true,
   requestTimeout: true,
-  attemptTimeout: true,
+  tryTimeout: true,
   transport: true,
   clock: true,
   random: true,

@@ -120,7 +120,7 @@ await t.test('the commands of docs/operations/setup.md start a manager and a wor
     managers: [`https://${GUEST_ADDRESS}:7101`],
     token,
     requestTimeout: STEP_TIMEOUT_MS,
-    attemptTimeout: 60_000,
+    tryTimeout: 60_000,
   });
 
   t.equal(await guest.sh('quorate run -- echo hello'), 'hello');

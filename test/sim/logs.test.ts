@@ -37,7 +37,7 @@ function follow(seed: number): Promise<Seen> {
     clock: process.clock,
     random: random.fork('reader'),
     requestTimeout: 60_000,
-    attemptTimeout: 2000,
+    tryTimeout: 2000,
   });
 
   const read = new Map<number, number>();

@@ -197,7 +197,7 @@ export class World {
         clock: process.clock,
         random: random.fork(process.name),
         requestTimeout: plan.clientTimeoutMs,
-        attemptTimeout: plan.clientTimeoutMs / 2,
+        tryTimeout: plan.clientTimeoutMs / 2,
       });
       this.clients.push(
         new Workload(

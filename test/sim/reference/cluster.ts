@@ -85,7 +85,7 @@ export class ProgramCluster {
       transport: world.callPort(process, process.name),
       clock: process.clock,
       random: random.fork('client'),
-      attemptTimeout: 1000,
+      tryTimeout: 1000,
     });
 
     const { onCommit } = world.raft;

@@ -64,7 +64,7 @@ t.test(
 );
 
 t.test('failover: a half-open connection to a dead leader does not block the call', async (t) => {
-  const { clock, cluster, client } = setUp({ attemptTimeout: 5000 });
+  const { clock, cluster, client } = setUp({ tryTimeout: 5000 });
   await client.submit({ id: 'before', run });
 
   cluster.frozen.add('http://m1:1');
@@ -542,7 +542,7 @@ t.test('a new client waits 3 s for its first probes before it calls any manager'
 
 t.test('after a timeout, only a patient client keeps a busy leader', async (t) => {
   const keepsLeader = async (requestTimeout: number): Promise<boolean> => {
-    const { clock, cluster, client } = setUp({ requestTimeout, attemptTimeout: requestTimeout });
+    const { clock, cluster, client } = setUp({ requestTimeout, tryTimeout: requestTimeout });
     const response = { id: 'a' } as never;
     cluster.intercept = ({ name }) =>
       name === 'getTask' ? { kind: 'ok', response, isBusy: true } : null;

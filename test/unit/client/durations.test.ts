@@ -15,7 +15,7 @@ t.test('duration options take a text with a unit, or milliseconds', async (t) =>
 });
 
 t.test('an invalid duration is rejected with the name of its option', async (t) => {
-  for (const option of ['requestTimeout', 'attemptTimeout'])
+  for (const option of ['requestTimeout', 'tryTimeout'])
     for (const value of ['30', 'soon', -1, Number.NaN])
       t.throws(() => new QuorateClient({ managers, [option]: value }), {
         code: 'invalidRequest',

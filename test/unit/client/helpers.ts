@@ -11,7 +11,7 @@ export function setUp(
   options: {
     readonly managers?: readonly string[];
     readonly requestTimeout?: number;
-    readonly attemptTimeout?: number;
+    readonly tryTimeout?: number;
   } = {},
 ) {
   const clock = new ManualClock();

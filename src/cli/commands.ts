@@ -167,19 +167,19 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'services',
       preview: true,
-      summary: 'list, scale, restart, roll back or remove services',
+      summary: 'list, scale, restart, roll back or delete services',
       load: () => import('./commands/services.js'),
     },
     {
       name: 'applications',
       preview: true,
-      summary: 'list, inspect, roll back or remove applications',
+      summary: 'list, inspect, roll back or delete applications',
       load: () => import('./commands/applications.js'),
     },
     {
       name: 'secrets',
       preview: true,
-      summary: 'list, set, revert or remove the secrets of applications',
+      summary: 'list, set, revert or delete the secrets of applications',
       load: () => import('./commands/secrets.js'),
     },
     {
@@ -195,7 +195,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'schedules',
-      summary: 'list, add, remove, pause or resume schedules',
+      summary: 'list, add, delete, pause or resume schedules',
       load: () => import('./commands/schedules.js'),
     },
   ],
@@ -224,9 +224,9 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/config.js'),
     },
     {
-      name: 'notify',
-      summary: 'list, add, test, mute or remove the channels that get alerts',
-      load: () => import('./commands/notify.js'),
+      name: 'channels',
+      summary: 'list, add, test, mute or delete the channels that get alerts',
+      load: () => import('./commands/channels.js'),
     },
     {
       name: 'prometheus',
@@ -237,7 +237,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'Operate a cluster:': [
     {
       name: 'nodes',
-      summary: 'list, drain, undrain or remove nodes',
+      summary: 'list, drain, undrain or delete nodes',
       load: () => import('./commands/nodes.js'),
     },
     {

@@ -55,11 +55,12 @@ export async function program(argv: readonly string[]): Promise<Command> {
 
 /**
  * Configures a command and its subcommands: commander throws instead of ending the process, errors
- * have our format, a long help is shortened, `remove` gets the alias `rm`, no parent keeps a
+ * have our format, a long help is shortened, `delete` gets the alias `rm`, no parent keeps a
  * flag from its subcommand, and no flag becomes the value of another flag.
  */
 function configure(command: Command, argv: readonly string[]): void {
-  if (command.name() === 'remove') command.alias('rm');
+  const deletes = ['delete', 'remove'].includes(command.name());
+  if (deletes && !command.aliases().includes('rm')) command.alias('rm');
   shortenHelp(command);
   command.exitOverride();
   command.configureOutput({
@@ -76,6 +77,7 @@ function configure(command: Command, argv: readonly string[]): void {
 const SYNONYMS: readonly (readonly string[])[] = [
   ['remove', 'revoke', 'rm', 'delete'],
   ['add', 'make', 'create', 'new'],
+  ['channels', 'notify'],
 ];
 
 const isCommandName = (word: string): boolean => COMMANDS.some(({ name }) => name === word);

@@ -152,7 +152,7 @@ function findLocalProblem(name: string, { status }: UnitFacts): string | null {
   const [, node = name] = /^registered as (.*)/.exec(status) ?? [];
   if (node !== name)
     throw new GiveUp(
-      `it serves the node ${node}, because its name belongs to an earlier worker. Run quorate nodes remove ${name}, uninstall Quorate here, and run this command again`,
+      `it serves the node ${node}, because its name belongs to an earlier worker. Run quorate nodes delete ${name}, uninstall Quorate here, and run this command again`,
     );
   return /^(serves|registered as) /.test(status)
     ? null

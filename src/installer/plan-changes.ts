@@ -369,7 +369,7 @@ function describeOmitted({ reached, unreached }: Situation, cluster: LedCluster)
     .map((name) => {
       const leave = managers.has(name) ? `quorate managers remove ${name}` : 'stop its worker';
       const commands = nodes.has(name)
-        ? [`quorate nodes drain ${name} --wait`, leave, `quorate nodes remove ${name}`]
+        ? [`quorate nodes drain ${name} --wait`, leave, `quorate nodes delete ${name}`]
         : [leave];
       return `${name} is a member of the cluster, but it is not in the file, so it is left alone. To remove it: ${commands.join(', then ')}`;
     });

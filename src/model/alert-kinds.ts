@@ -53,7 +53,7 @@ export const ALERT_KINDS = {
   backupStoreFailing: { level: 'warn', subject: null, isSent: false, next: 'backup store' },
   backupOverdue: { level: 'bad', subject: null, isSent: true, next: 'backup store' },
   backupsNotDeleted: { level: 'warn', subject: null, isSent: false, next: 'backup store' },
-  channelFailing: { level: 'bad', subject: 'channel', isSent: true, next: 'notify test SUBJECT' },
+  channelFailing: { level: 'bad', subject: 'channel', isSent: true, next: 'channels test SUBJECT' },
   volumeBackupFailing: { level: 'warn', subject: 'volume', isSent: true, next: 'volumes SUBJECT' },
   volumeBackupOverdue: { level: 'bad', subject: 'volume', isSent: true, next: 'volumes SUBJECT' },
   volumeBackupShrunk: { level: 'warn', subject: 'volume', isSent: true, next: 'volumes backups SUBJECT' },

@@ -209,7 +209,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   channelNotFound: [
     'api',
     'The cluster has no notification channel with this name',
-    'Run `quorate notify` to list the channels',
+    'Run `quorate channels` to list the channels',
   ],
   secretNotFound: [
     'api',
@@ -325,7 +325,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   nodeConflict: [
     'api',
     'The node belongs to another worker or join token',
-    'Choose another name with `--node`, or free the name with `quorate nodes remove`. If the response has a `Retry-After` header, wait and try again',
+    'Choose another name with `--node`, or free the name with `quorate nodes delete`. If the response has a `Retry-After` header, wait and try again',
   ],
   nameConflict: ['api', 'A manager or a token already has this name', 'Choose another name'],
   addressConflict: [

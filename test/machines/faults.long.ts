@@ -499,7 +499,7 @@ async function testMembership(setup: Setup, { client, managers }: Login): Promis
 
       t.match(await start([], agentEntries).done, {
         code: 0,
-        stdout: containing('quorate nodes remove w1'),
+        stdout: containing('quorate nodes delete w1'),
       });
 
       // The spare becomes a cluster of its own, and the user is now logged in to that cluster.

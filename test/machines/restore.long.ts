@@ -409,7 +409,7 @@ await runInBed(async (bed) => {
     t.same(await listJobs(), acknowledged.toSorted());
 
     await quorate('backup', 'now');
-    await quorate('backup', 'store', 'remove');
+    await quorate('backup', 'store', 'delete');
     t.match(await start(APPLY, {}).done, { code: 0, stdout: /No backups leave these machines/ });
   });
 

@@ -18,7 +18,7 @@ const COMMANDS = [
   'volumes',
   'queues',
   'failures',
-  'notify',
+  'channels',
   'backup list',
   ...SERVICES.flatMap((id) => [`services ${id}`, `services logs ${id} --tail 30`]),
 ];

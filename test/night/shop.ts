@@ -142,8 +142,8 @@ export class Shop {
 
     // This computer's own disk may be nearly full, and all machines would report that.
     await this.run(`
-      echo ${this.receiver.url('/ops')} | quorate notify add ops --format slack --exclude diskLow --exclude nodeDiskLow
-      echo ${this.receiver.url('/watchdog')} | quorate notify add watchdog --format heartbeat`);
+      echo ${this.receiver.url('/ops')} | quorate channels add ops --format slack --exclude diskLow --exclude nodeDiskLow
+      echo ${this.receiver.url('/watchdog')} | quorate channels add watchdog --format heartbeat`);
 
     await Promise.all([this.pointDomain(), this.pullTraefik(), this.installRelease()]);
     await this.run(`export ACME_SERVER=${this.#pebble.url}\n${TRAEFIK_SCRIPT}`);

@@ -67,7 +67,7 @@ export class Scenario {
     return this.task(id) as Task;
   }
 
-  /** The equivalent of `quorate nodes remove`. */
+  /** The equivalent of `quorate nodes delete`. */
   async removeNode(id: string): Promise<void> {
     await this.leader?.server.handlers?.removeNode(
       { params: { id }, query: {}, body: null } as never,

@@ -54,8 +54,8 @@ export const command = (): Command =>
     )
     .addCommand(
       createClusterCommand(
-        'remove',
-        'Remove the services and schedules of applications. Their volumes and secrets stay.',
+        'delete',
+        'Delete the services and schedules of applications. Their volumes and secrets stay.',
       )
         .argument('<name...>', 'the applications')
         .action(remove),
@@ -104,7 +104,7 @@ function remove(names: readonly string[], flags: ClusterFlags): Promise<void> {
         volumes.length > 0
           ? `; its data stays until quorate volumes delete ${volumes.join(' ')}`
           : '';
-      const text = `application ${name} is removed when its instances have ended${kept}`;
+      const text = `application ${name} is deleted when its instances have ended${kept}`;
       printResult(flags, { name, state: 'removing', volumes }, text);
     }),
   );

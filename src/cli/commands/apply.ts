@@ -85,7 +85,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
   );
   if (prune && name !== undefined && isEmpty)
     throw new UsageError(
-      `the file declares no service, schedule, volume or queue, so --prune would remove the whole application. If you mean that, run quorate applications remove ${name}`,
+      `the file declares no service, schedule, volume or queue, so --prune would remove the whole application. If you mean that, run quorate applications delete ${name}`,
     );
 
   // With the path, the cluster can notice that a service was applied from another file (--replace).

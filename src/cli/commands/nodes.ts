@@ -77,10 +77,10 @@ export function command(): Command {
   nodes.addCommand(
     createChangeCommand(
       'node',
-      'remove',
-      'Remove a node, revoke its certificate and free its name. The attempts on the node are lost at once, and their tasks will run on other nodes.',
+      'delete',
+      'Delete a node, revoke its certificate and free its name. The attempts on the node are lost at once, and their tasks will run on other nodes.',
       (client, nodeId) => client.nodes.delete(nodeId),
-      'is removed',
+      'is deleted',
     ),
   );
   return nodes;

@@ -62,10 +62,10 @@ export function command(): Command {
   schedules.addCommand(
     createChangeCommand(
       'schedule',
-      'remove',
-      'Remove schedules. Tasks that the schedules have already submitted will continue.',
+      'delete',
+      'Delete schedules. Tasks that the schedules have already submitted will continue.',
       (client, scheduleId) => client.schedules.delete(scheduleId),
-      'is removed',
+      'is deleted',
     ),
   );
   schedules.addCommand(

@@ -57,7 +57,7 @@ export const command = (): Command =>
         }),
     )
     .addCommand(
-      createChange('remove', 'Delete secrets with all their values, unless they are in use.')
+      createChange('delete', 'Delete secrets with all their values, unless they are in use.')
         .argument('<name...>', 'the secrets')
         .action((application: string, names: string[], flags: ClusterFlags) =>
           withClient(flags, ({ secrets }) =>

@@ -96,7 +96,7 @@ export const command = (): Command =>
         }),
     )
     .addCommand(
-      createClusterCommand('remove', 'Stop the instances of services, and delete them.')
+      createClusterCommand('delete', 'Stop the instances of services, and delete them.')
         .argument('<name...>', 'the services')
         .action(remove),
     )

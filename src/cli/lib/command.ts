@@ -204,7 +204,7 @@ export const createChangeCommand = <Response>(
       continueOnOutputError(CHANGES_STAY);
       const requested = ids.map((id) => parseId(id, noun));
       // `nightly` can be short for the schedule `shop.nightly`, which is too risky for a removal.
-      const requiresFullId = name === 'remove';
+      const requiresFullId = name === 'delete';
       await withClient(flags, (client) =>
         forEachId(requested, async (given) => {
           const id =

@@ -104,7 +104,7 @@ function listProblems({ cluster, stale, blockedVolumes }: Outcome): string[] {
   const lost = cluster.nodes.filter(({ state }) => state === 'lost').map(({ id }) => id);
   if (lost.length > 0)
     problems.push(
-      `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes remove NAME.`,
+      `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes delete NAME.`,
     );
 
   return [...problems, ...blockedVolumes];

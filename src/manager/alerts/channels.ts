@@ -23,14 +23,14 @@ export function computeChannelAlerts(replica: Replica): Alert[] {
     // In a restored copy of a cluster, the channels are switched off on purpose.
     if (isCopy) return [];
     if (target === null) {
-      const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: quorate notify add ${name} --format ${format}`;
+      const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: quorate channels add ${name} --format ${format}`;
       return createAlert('channelFailing', name, text);
     }
 
     const dateMs = replica.dateMs();
     const failingMs = lastDelivery?.failingSince == null ? 0 : dateMs - lastDelivery.failingSince;
     if (failingMs < MIN_FAILING_MS) return [];
-    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}.${consequence} Repair the receiver or the URL, and then run: quorate notify test ${name}`;
+    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}.${consequence} Repair the receiver or the URL, and then run: quorate channels test ${name}`;
     return createAlert('channelFailing', name, text);
   });
 }

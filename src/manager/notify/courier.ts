@@ -5,7 +5,7 @@ import type { Logger } from '../../shared/logger.js';
 import type { OutgoingRequest } from './formats.js';
 import type { Response, Send } from './send.js';
 
-/** This is below the time for which a follower waits for the leader's answer to `notify test`. */
+/** This is below the time for which a follower waits for the leader's answer to `channels test`. */
 const TIMEOUT_MS = 8000;
 const FIRST_BACKOFF_MS = 5000;
 const MAX_BACKOFF_MS = 60_000;

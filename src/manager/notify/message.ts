@@ -81,6 +81,6 @@ export const createTestItem = (channel: string, at: WallTime): MessageItem => ({
   labels: {},
   since: at,
   endedAt: at,
-  command: 'quorate notify',
+  command: 'quorate channels',
   runbook: 'docs/operations/notifications.md',
 });

@@ -16,7 +16,7 @@ export const scheduleNotFound = (id: string): QuorateError =>
 export const volumeNotFound = (name: string): QuorateError =>
   new QuorateError('volumeNotFound', `there is no volume ${name}: quorate volumes lists them`);
 export const channelNotFound = (name: string): QuorateError =>
-  new QuorateError('channelNotFound', `there is no channel ${name}: quorate notify lists them`);
+  new QuorateError('channelNotFound', `there is no channel ${name}: quorate channels lists them`);
 export const secretNotFound = (id: string): QuorateError =>
   new QuorateError('secretNotFound', `there is no secret ${id}: quorate secrets lists them`);
 

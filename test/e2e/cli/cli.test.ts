@@ -77,7 +77,7 @@ t.test('the CLI commands', async (t) => {
       stdout: /^ID +WHEN .*\ntick +every 1\.0 s /m,
     });
 
-    t.match(await cluster.cli('schedules', 'remove', 'tick'), { code: 0 });
+    t.match(await cluster.cli('schedules', 'delete', 'tick'), { code: 0 });
     t.match(await cluster.cli('schedules', 'tick'), { code: 4, stderr: /scheduleNotFound/ });
   });
 

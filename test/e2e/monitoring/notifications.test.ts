@@ -24,8 +24,8 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
 
   writeFileSync(join(terminal.home, 'url'), `${url('/hidden')}\n`);
   writeFileSync(join(terminal.home, 'header'), 'Bearer hidden\n');
-  await terminal.run('quorate notify add ops --format discord --authorization-file header < url');
-  t.equal(await terminal.run('quorate notify test ops'), 'ops: delivered, with status 200\n');
+  await terminal.run('quorate channels add ops --format discord --authorization-file header < url');
+  t.equal(await terminal.run('quorate channels test ops'), 'ops: delivered, with status 200\n');
   t.match(to('/hidden'), [{ method: 'POST', headers: { authorization: 'Bearer hidden' } }]);
 
   // The server redirects /moved to /elsewhere.
@@ -39,7 +39,7 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
   await terminal.run('quorate backup without-key');
   await terminal.run('quorate backup key --recovery-key-file key');
   await terminal.run('quorate backup with-key');
-  t.notMatch(await terminal.run('quorate notify --json'), /hidden/);
+  t.notMatch(await terminal.run('quorate channels --json'), /hidden/);
   await agent.close();
 
   /**

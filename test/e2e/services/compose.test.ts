@@ -234,7 +234,7 @@ async function checkApplication(t: Test): Promise<void> {
     t.match(await cluster.cli('applications'), { stdout: /^shop +3 +0 +1$/m });
 
     rmSync(writes);
-    t.match(await cluster.cli('applications', 'remove', 'shop'), {
+    t.match(await cluster.cli('applications', 'delete', 'shop'), {
       code: 0,
       stdout: /volumes delete shop.data/,
     });

@@ -113,7 +113,7 @@ t.test('an env file warns of a value that it has expanded or emptied', async (t)
     'DOUBLED Expanded',
   ]);
   t.same(await listWarnings('PART=\nEMPTY='), ['PART Emptied']);
-  await quorate('secrets remove warned PART EMPTY SINGLE ESCAPED DIGIT BARE DOUBLED');
+  await quorate('secrets delete warned PART EMPTY SINGLE ESCAPED DIGIT BARE DOUBLED');
 });
 
 t.test('the error of a mistake does not repeat the value', async (t) => {
@@ -155,7 +155,7 @@ t.test('the prompt hides what is typed', { skip }, async (t) => {
   t.match(screen, /^(?!.*3141).*TYPED is set/s);
 
   t.same((await client.secrets.set('blog', { TYPED: '314159' })).changed, []);
-  t.match(await quorate('secrets remove blog TYPED'), { code: 0 });
+  t.match(await quorate('secrets delete blog TYPED'), { code: 0 });
 });
 
 t.test('a restore has the values only if it asks with the key', async (t) => {

@@ -139,7 +139,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.not((await client.services.listEndpoints('api'))[0]?.id, before?.id);
 
     // `other` does not exist, which gives the exit code 4, but `api` is still removed.
-    t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
+    t.match(await cluster.cli('services', 'delete', 'api', 'other'), { code: 4 });
     await waitFor('its removal', async () => (await client.services.list()).length === 0);
   });
 
@@ -186,7 +186,7 @@ services:
       });
       await waitFor('its removal', async () => (await client.services.list()).length === 1);
       t.match(await readLog('my_db'), /\| blog\.my_db\.\n/);
-      t.match(await cluster.cli('services', 'remove', 'my_db'), {
+      t.match(await cluster.cli('services', 'delete', 'my_db'), {
         code: 2,
         stderr: /write blog\.my_db/,
       });

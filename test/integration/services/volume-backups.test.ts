@@ -292,11 +292,11 @@ t.test('the plan of a restore says how to free a service from its mount', async 
   };
 
   const own = { services: { db: { ...db, mounts } } };
-  await t.rejects(planAfterLoss(own), { message: /on node w1.*services remove shop\.db/ });
+  await t.rejects(planAfterLoss(own), { message: /on node w1.*services delete shop\.db/ });
   t.same((await planAfterLoss(own, 'shop.db')).warnings, []);
 
   const other = { singleNode: true, services: { db, web: { image: 'web', mounts } } };
-  t.match((await planAfterLoss(other)).warnings, [/on node w1.*services remove shop\.web/]);
+  t.match((await planAfterLoss(other)).warnings, [/on node w1.*services delete shop\.web/]);
   t.same((await planAfterLoss(other, 'shop.web')).warnings, []);
 });
 

@@ -354,7 +354,7 @@ t.test('members are never removed or wiped, but reported', async (t) => {
     notes: [
       containing('quorate managers remove m4'),
       containing('quorate managers remove m5'),
-      containing('quorate nodes remove w6'),
+      containing('quorate nodes delete w6'),
     ],
   });
 

@@ -13,7 +13,7 @@ t.test('the words depend on what stands before the cursor', async (t) => {
     sta: ['status', 'stats'],
     'help sta': ['status', 'stats'],
     li: ['list'],
-    'nodes ': ['ls', 'show', 'drain', 'undrain', 'remove'],
+    'nodes ': ['ls', 'show', 'drain', 'undrain', 'delete'],
     'nodes --managers drain --json un': ['undrain'],
     'nodes n1 ': [],
     'nodes drain n1 --w': ['--wait'],

@@ -96,7 +96,7 @@ const EXPECTED_COMMANDS: Readonly<Record<string, readonly string[]>> = {
   'backup inspect': ['show', 'info'],
   'backup verify': ['check'],
   'backup download': ['get'],
-  'backup delete': ['rm', 'del', 'remove', 'prune'],
+  'backup delete': ['del', 'remove', 'prune'],
   restore: ['restore'],
 };
 /**

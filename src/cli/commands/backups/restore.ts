@@ -290,7 +290,7 @@ const formatOffChannels = (names: readonly string[]): string[] =>
   names.length === 0
     ? []
     : [
-        `These notification channels are switched off until you give their URLs again with quorate notify add: ${names.join(', ')}`,
+        `These notification channels are switched off until you give their URLs again with quorate channels add: ${names.join(', ')}`,
       ];
 
 function formatMissingSecrets({ secrets }: BackupHeader, ids: readonly string[]): string[] {

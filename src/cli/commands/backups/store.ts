@@ -44,7 +44,7 @@ export const storeCommand = (): Command =>
     .addCommand(setCommand())
     .addCommand(
       createClusterCommand(
-        'remove',
+        'delete',
         'Stop the backups to the store, and forget its credentials. No backup is deleted.',
       ).action((flags: ClusterFlags) =>
         withClient(flags, async ({ backups }) => {

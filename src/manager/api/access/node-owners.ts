@@ -97,12 +97,12 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
   if (reason === 'otherToken')
     return new QuorateError(
       'nodeConflict',
-      `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
+      `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes delete ${nodeId}`,
     );
   if (reason === 'narrowerToken')
     return new QuorateError(
       'nodeConflict',
-      `node ${nodeId} has queues or labels that this token does not allow: use another name, or free this one with quorate nodes remove ${nodeId}`,
+      `node ${nodeId} has queues or labels that this token does not allow: use another name, or free this one with quorate nodes delete ${nodeId}`,
     );
 
   // A connected worker must own its node's name, unless the worker is an admin. If the name has no

@@ -188,7 +188,7 @@ const REJECTIONS: {
   channelNotFound: ({ id }) => channelNotFound(id),
   tooManyChannels: () => ({
     code: 'invalidRequest',
-    message: `a cluster can have at most ${MAX_CHANNELS} channels: remove one with quorate notify remove`,
+    message: `a cluster can have at most ${MAX_CHANNELS} channels: remove one with quorate channels delete`,
   }),
   secretNotFound: ({ id }) => secretNotFound(id),
   secretUnset: ({ code, id }) => ({ code, message: describeUnset(id) }),

@@ -14,7 +14,7 @@ import { ServiceCluster } from '../../../unit/services/helpers.js';
 type Limits = Parameters<typeof createToken>[3];
 
 const SECRET = 'made-up-password';
-const REFUSED = { code: 'nodeConflict', message: /quorate nodes remove n$/, retryAfterMs: null };
+const REFUSED = { code: 'nodeConflict', message: /quorate nodes delete n$/, retryAfterMs: null };
 const B = { queues: ['b-*'] };
 
 /** Deploys a service with a secret. */

@@ -119,5 +119,5 @@ export function describeHeldApplications(
 function describeMountElsewhere(service: Service, nodeId: NodeId): string | null {
   const [dataNodeId] = getDataNodeIds(service, getVersion(service));
   if (dataNodeId === undefined || dataNodeId === nodeId) return null;
-  return `the directory of its writable mount is on node ${dataNodeId}. To give up the data in that directory, run quorate services remove ${service.id}, and apply its file again with --detach`;
+  return `the directory of its writable mount is on node ${dataNodeId}. To give up the data in that directory, run quorate services delete ${service.id}, and apply its file again with --detach`;
 }

@@ -27,7 +27,7 @@ interface AddFlags extends ClusterFlags {
 
 export const command = (): Command =>
   createListCommand(
-    'notify',
+    'channels',
     'A channel is a place to which the cluster sends its alerts. No command shows the URL of a channel.',
   )
     .action((flags: ClusterFlags) =>
@@ -36,7 +36,7 @@ export const command = (): Command =>
           flags,
           await channels.list(),
           formatChannels,
-          'no channels: add one with quorate notify add',
+          'no channels: add one with quorate channels add',
         ),
       ),
     )
@@ -91,13 +91,13 @@ export const command = (): Command =>
       ),
     )
     .addCommand(
-      createClusterCommand('remove', 'Remove channels.')
+      createClusterCommand('delete', 'Delete channels.')
         .argument('<name...>', 'the channels')
         .action((names: string[], flags: ClusterFlags) =>
           withClient(flags, ({ channels }) =>
             forEachId(names, async (name) => {
               await channels.delete(name);
-              printResult(flags, { name }, `channel ${name} is removed`);
+              printResult(flags, { name }, `channel ${name} is deleted`);
             }),
           ),
         ),
@@ -124,7 +124,7 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
   };
 
   await withClient(flags, async ({ channels }) => {
-    const text = `channel ${name} is set: try it with quorate notify test ${name}`;
+    const text = `channel ${name} is set: try it with quorate channels test ${name}`;
     printResult(flags, await channels.upsert(name, channel), text);
   });
 }

@@ -80,6 +80,8 @@ test-file: $(NODE_MODULES) ## run FILE=test/unit/cluster/retry.test.ts on the so
 
 docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js
+	@# This test reads the pages that the line above has written.
+	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/stable-names.test.js
 
 coverage: build ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
 	npx --no-install c8 --all --src raft --src system --src storage --src src --exclude-after-remap --merge-async \

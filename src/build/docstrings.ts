@@ -42,7 +42,8 @@ const ADDED = /^( +)\/\*\* .* \*\/ (?=\w)/gm;
  * Matches a member that has been marked as internal, from its own one-line docstring if it has one,
  * to the semicolon on the member's level of indentation.
  */
-const INTERNAL_MEMBER = /^(?: +\/\*\*.*\*\/\n)?( +)\/\*\* internal \*\/ (?:.*;|[\s\S]*?\n\1\S.*;)\n/gm;
+const INTERNAL_MEMBER =
+  /^(?: +\/\*\*.*\*\/\n)?( +)\/\*\* internal \*\/ (?:.*;|[\s\S]*?\n\1\S.*;)\n/gm;
 
 function toDocstring(schema: Described = {}): string | undefined {
   if (schema['x-internal']) return 'internal';

@@ -45,8 +45,17 @@ const getFirstSentence = (text: string): string => text.replace(/(?<=\.) .*/, ''
 const hasEntry = (symbol: TsSymbol): boolean =>
   isValue(symbol) || OPTIONS_NAME.test(symbol.name) || OTHER_ENTRIES.includes(symbol.name);
 
-/** `directory` is for a temporary file. `undocumented` has what lacks a docstring, as FILE: CODE. */
-export function renderSdkReference(directory: string): { page: string; undocumented: string[] } {
+interface Module {
+  /** Such as `client`. */
+  readonly entry: string;
+  readonly symbols: TsSymbol[];
+}
+
+/** Passes the exports of each module to `read`. `directory` is for a temporary file. */
+export function readPublishedTypes<Result>(
+  directory: string,
+  read: (checker: Checker, modules: Module[]) => Result,
+): Result {
   const { exports } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
   const files = ENTRIES.map((entry) => join(ROOT, exports[`./${entry}`].import.types));
   const config = join(directory, 'tsconfig.json');
@@ -58,6 +67,23 @@ export function renderSdkReference(directory: string): { page: string; undocumen
       .createSnapshot({ openProjects: [config] })
       .getConfiguredProject(config) as Project;
 
+    const modules = files.map((file, index) => {
+      const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
+      const symbols = checker
+        .getExportsOfModule(module)
+        .map((each) => (each.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(each) : each))
+        .sort((a, b) => Number(isValue(b)) - Number(isValue(a)) || (a.name < b.name ? -1 : 1));
+      return { entry: ENTRIES[index] as string, symbols };
+    });
+    return read(checker, modules);
+  } finally {
+    api.close();
+  }
+}
+
+/** `directory` is for a temporary file. `undocumented` has what lacks a docstring, as FILE: CODE. */
+export function renderSdkReference(directory: string): { page: string; undocumented: string[] } {
+  return readPublishedTypes(directory, (checker, modules) => {
     const seen = new Set<TsSymbol>();
     const undocumented = new Set<string>();
     const describe = (node: Node): string => {
@@ -69,35 +95,28 @@ export function renderSdkReference(directory: string): { page: string; undocumen
       return comment;
     };
 
-    const sections = files.flatMap((file, index) => {
-      const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
-      const all = checker
-        .getExportsOfModule(module)
-        .map((each) => (each.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(each) : each))
-        .sort((a, b) => Number(isValue(b)) - Number(isValue(a)) || (a.name < b.name ? -1 : 1));
-      const own = all.filter((symbol) => !seen.has(symbol));
+    const sections = modules.flatMap(({ entry, symbols }) => {
+      const own = symbols.filter((symbol) => !seen.has(symbol));
       for (const symbol of own) seen.add(symbol);
 
       const entries = own.flatMap((symbol) => {
         const blocks = renderExport(checker, symbol, describe);
         return hasEntry(symbol) ? blocks : [];
       });
-      return [`## quorate-cluster/${ENTRIES[index]}`, ...entries];
+      return [`## quorate-cluster/${entry}`, ...entries];
     });
 
     const results = renderResults(checker, [...seen], sections.join('\n'));
     const blocks = [...INTRODUCTION, ...sections, '## Results', RESULTS_INTRODUCTION, results];
     return { page: blocks.join('\n\n'), undocumented: [...undocumented] };
-  } finally {
-    api.close();
-  }
+  });
 }
 
 const isValue = ({ flags }: TsSymbol): boolean => (flags & SymbolFlags.Value) !== 0;
-const declarationsOf = (symbol: TsSymbol): Node[] =>
+export const declarationsOf = (symbol: TsSymbol): Node[] =>
   symbol.declarations.flatMap((handle) => handle.resolve() ?? []);
 /** Leaves out what an error inherits from the standard library. */
-const isOurs = (node: Node): boolean => !node.getSourceFile().fileName.includes('/lib/lib.');
+export const isOurs = (node: Node): boolean => !node.getSourceFile().fileName.includes('/lib/lib.');
 
 const MIN_BASE_FIELDS = 10;
 
@@ -298,7 +317,7 @@ const toCode = (text: string): string =>
     .replace(/(\?: [^;?]*?) \| undefined(?=;| \}|$)/g, '$1')
     .replace(/;( \}|$)/g, '$1')}\``;
 
-const commentOf = (node: Node): string =>
+export const commentOf = (node: Node): string =>
   (
     /\/\*\*((?:(?!\*\/).)*)\*\/\s*$/s.exec(node.getFullText().replace(node.getText(), ''))?.[1] ??
     ''

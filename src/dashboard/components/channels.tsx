@@ -37,7 +37,8 @@ export function Channels() {
     <Section title="Notifications">
       {response.channels.length === 0 ? (
         <p class="quiet">
-          Nobody will be told when something breaks. Add a channel: <code>quorate channels add</code>
+          Nobody will be told when something breaks. Add a channel:{' '}
+          <code>quorate channels add</code>
         </p>
       ) : (
         <Table columns={COLUMNS} rows={response.channels} keyOf={({ name }) => name} />

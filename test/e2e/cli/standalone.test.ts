@@ -45,9 +45,10 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     [['workflows', 'logs', 'w'], /: unknown command 'logs' \(Did you mean quorate logs\?\)\n$/],
     [['nodes', 'n1', 'n2'], /^error \[usage\]: too many arguments/],
     [
-      ['schedules', 'delete', 'nightly'],
-      /^error \[usage\]: unknown command 'delete' \(Did you mean remove\?\)\n$/,
+      ['schedules', 'remove', 'nightly'],
+      /^error \[usage\]: unknown command 'remove' \(Did you mean delete\?\)\n$/,
     ],
+    [['notify', 'test', 'ops'], /: unknown command 'notify' \(Did you mean channels\?\)\n$/],
     [['submit', '--timeout', '5', '--', 'true'], /^error \[usage\]: --timeout 5: not a duration/],
     [['submit', '--bogus', '--', 'true'], /^error \[usage\]: unknown option '--bogus'/],
     [['tasks', '--state', 'lost'], /^error \[usage\]: .*--state/],

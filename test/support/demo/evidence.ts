@@ -1,13 +1,10 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import {
-  createHttpTransport,
-  type RequestResult,
-  type Transport,
-} from '../../../src/client/index.js';
+import { createHttpTransport, type Transport } from '../../../src/client/index.js';
 import { RETRYABLE_CODES } from '../../../src/client/retry.js';
 import type { ResponseOf } from '../../../src/protocol/http.js';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
+import type { RequestResult } from '../../../src/protocol/transport.js';
 import { type Clock, sleep, systemClock } from '../../../src/shared/clock.js';
 import type { LocalCluster } from '../local-cluster.js';
 import type { Evidence, JournalLine, TaskRecord } from './verdict.js';

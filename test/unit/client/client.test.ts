@@ -8,9 +8,10 @@
  * that it asks for.
  */
 
-import { QuorateClient } from '../../../src/client/index.js';
+import { createHttpTransport, QuorateClient } from '../../../src/client/index.js';
 import { Managers } from '../../../src/client/managers.js';
 import { problem } from '../../../src/protocol/errors.js';
+import { Worker } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
@@ -313,6 +314,37 @@ t.test('managers: anything but a list of addresses is refused', async (t) => {
       new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
     TypeError,
   );
+});
+
+t.test('managers: HOST:PORT means https if the token is for a cluster with TLS', async (t) => {
+  const plain = `quorate_admin_0123abcd_abcdefgh_${'a'.repeat(40)}`;
+  const cases = {
+    [plain]: 'http',
+    [`${plain}_system`]: 'https',
+    [`${plain}_${'0'.repeat(32)}`]: 'https',
+  };
+
+  for (const [token, scheme] of Object.entries(cases)) {
+    const transport = createHttpTransport({ token });
+    const addresses = ['10.0.0.1:7101', '[::1]:7101', 'http://m1:1'];
+    const managers = new Managers({
+      addresses,
+      transport,
+      clock: new ManualClock(),
+      random: seededRandom(1),
+    });
+    t.strictSame(managers.addresses, [
+      `${scheme}://10.0.0.1:7101`,
+      `${scheme}://[::1]:7101`,
+      'http://m1:1',
+    ]);
+    managers.close();
+  }
+});
+
+t.test("a worker that gets BullMQ's concurrency is told our name", async (t) => {
+  const options = { managers: ['m1:1'], concurrency: 5 };
+  t.throws(() => new Worker(options), { message: /'concurrency'. Did you mean capacity\.slots\?/ });
 });
 
 t.test('a frozen manager does not slow down the search for the leader', async (t) => {

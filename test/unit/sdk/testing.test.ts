@@ -1,6 +1,6 @@
 /** The test cluster of `quorate-cluster/testing`: its virtual clock, and the faults that it can inject. */
 import { readFile } from 'node:fs/promises';
-import type { Handlers } from '../../../src/index.js';
+import { type Handlers, QuorateError, WaitTimeoutError } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
 import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -56,6 +56,41 @@ t.test(
     await t.rejects(client.getTask('late'), { code: 'taskNotFound' }, 'retention works, too');
   },
 );
+
+t.test('the waitTimeout of run ends the wait, and the task continues', async (t) => {
+  const cluster = await start(t, { echo: (input) => input });
+  const { client } = cluster;
+  const outcomes = Promise.all([
+    client.run('echo', 1, { id: 'late', delay: '2h', waitTimeout: '1h' }).catch((error) => error),
+    client.run('echo', 2, { delay: '2h', waitTimeout: '3h' }),
+  ]);
+
+  await cluster.advance('4h');
+  const [error, value] = await outcomes;
+  t.ok(error instanceof WaitTimeoutError && error instanceof QuorateError);
+  t.match(error, { code: 'waitTimeout', taskId: 'late', task: { state: 'pending' } });
+  t.equal(value, 2);
+  t.match(await client.getTask('late'), { state: 'succeeded' });
+
+  await t.rejects(
+    client.run('echo', 3, { id: 'never', waitTimeout: 'soon' }),
+    /waitTimeout: expected/,
+  );
+  await t.rejects(client.getTask('never'), { code: 'taskNotFound' });
+});
+
+t.test('the waitTimeout of run does not begin again when the task is replaced', async (t) => {
+  const cluster = await start(t, { echo: (input) => input });
+  const options = { delay: '50m', unique: { key: 'k', onConflict: 'coalesce' } } as const;
+  const outcome = cluster.client
+    .run('echo', 1, { ...options, waitTimeout: '1h' })
+    .catch((error) => error);
+
+  await cluster.advance('40m');
+  await cluster.client.submit('echo', 2, { ...options, id: 'newer' });
+  await cluster.advance('2h');
+  t.match(await outcome, { code: 'waitTimeout', taskId: 'newer' });
+});
 
 t.test('callers that wait do not make advance stop at each of their polls', async (t) => {
   const cluster = await start(t, { echo: (input) => input });

@@ -13,8 +13,8 @@
  * to a call, or returns null to leave the call alone. The first leader is m1.
  */
 
+import type { ExecutionOutcome, Executor } from '../../../src/worker/executors/executor.js';
 import { failure as failed } from '../../../src/worker/executors/executor.js';
-import type { ExecutionOutcome, Executor } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { refusal } from '../client/fake-cluster.js';

@@ -4,9 +4,10 @@ import { isFields } from './short-forms.js';
 
 /**
  * The names of all options. The compiler keeps such a table complete. An option that is marked as
- * `'boolean'` refuses other types, because a text such as `'false'` would count as true.
+ * `'boolean'` refuses other types, because a text such as `'false'` would count as true. An
+ * `'internal'` option is accepted, but no message offers it.
  */
-export type OptionNames<Options> = { readonly [Name in keyof Options]-?: true | 'boolean' };
+export type OptionNames<Options> = { readonly [Name in keyof Options]-?: true | 'boolean' | 'internal' };
 
 /**
  * Throws `invalidRequest` for an unknown option, which callers without TypeScript can pass. `owner`
@@ -38,7 +39,7 @@ export function checkOptions<Options extends object>(
 export function checkName(owner: string, kind: string, name: string, known: object): void {
   if (Object.hasOwn(known, name)) return;
 
-  const names = Object.keys(known);
+  const names = Object.keys(known).filter((each) => known[each as keyof object] !== 'internal');
   const ourName = findOurName(name, names);
   const advice = ourName === null ? `Use one of: ${names.join(', ')}` : `Did you mean ${ourName}?`;
   throw new QuorateError('invalidRequest', `${owner}: unknown ${kind} '${name}'. ${advice}`);

@@ -73,8 +73,8 @@ const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
   requestTimeout: true,
   tryTimeout: true,
   transport: true,
-  clock: true,
-  random: true,
+  clock: 'internal',
+  random: 'internal',
 };
 
 /** The options of `run`, beside those of its task. */

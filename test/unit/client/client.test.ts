@@ -347,6 +347,12 @@ t.test("a worker that gets BullMQ's concurrency is told our name", async (t) => 
   t.throws(() => new Worker(options), { message: /'concurrency'. Did you mean capacity\.slots\?/ });
 });
 
+t.test('the error for an unknown option offers no internal option', async (t) => {
+  const options = { managers: ['m1:1'], colour: 'red' };
+  for (const create of [() => new Worker(options), () => new QuorateClient(options)])
+    t.throws(create, { message: /Use one of: (?!.*(clock|executors)).*token/ });
+});
+
 t.test('a frozen manager does not slow down the search for the leader', async (t) => {
   const { clock, cluster, client } = setUp();
   cluster.frozen.add('http://m1:1');

@@ -47,6 +47,7 @@ t.test('the stable names', async (t) => {
     'type QuorateClient: scanTasks',
     'type TaskView: evicted',
     'type TaskView: revocation',
+    'type TaskView: canChange',
     'schema TaskView: rejections',
     'module worker: Executor',
     'module client: Clock',

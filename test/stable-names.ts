@@ -55,8 +55,12 @@ function listCommandNames(command: Command, parent: string): Name[] {
   const flags = command.options
     .filter(({ hidden, description }) => !hidden && !description.startsWith(PREVIEW_MARK))
     .flatMap(({ short, long }) => [short ?? [], long ?? []].flat());
+  const name: Name = [`command ${parent}`, command.name()];
+  // These subcommands have the flags of their parent.
+  if (['ls', 'show'].includes(command.name())) return [name];
+
   const children = command.commands.flatMap((child) => listCommandNames(child, path));
-  return [[`command ${parent}`, command.name()], ...own(`command ${path}`, flags), ...children];
+  return [name, ...own(`command ${path}`, flags), ...children];
 }
 
 const isStable = (symbol: TsSymbol): boolean =>

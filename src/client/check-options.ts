@@ -7,7 +7,9 @@ import { isFields } from './short-forms.js';
  * `'boolean'` refuses other types, because a text such as `'false'` would count as true. An
  * `'internal'` option is accepted, but no message offers it.
  */
-export type OptionNames<Options> = { readonly [Name in keyof Options]-?: true | 'boolean' | 'internal' };
+export type OptionNames<Options> = {
+  readonly [Name in keyof Options]-?: true | 'boolean' | 'internal';
+};
 
 /**
  * Throws `invalidRequest` for an unknown option, which callers without TypeScript can pass. `owner`

@@ -55,7 +55,7 @@ import { SubmitBatcher } from './submit-batcher.js';
 import { estimateBytes, withPayload } from './task-payloads.js';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
 
-/** Selects tasks, which must match all given fields. */
+/** Selects tasks, which must match all given fields. `serviceId` and `undo` are a preview. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
 /**
  * One page of tasks. To get the next page, pass its `cursor` in the filter. The cursor is null on

@@ -325,5 +325,5 @@ export const commentOf = (node: Node): string =>
     .replace(/\s*\n\s*\*?/g, ' ')
     .replace('@throws', '**Throws**')
     .replace(/\s+/g, ' ')
-    .replace(/^(.*?) ?@beta .*/, '**Preview.** $1')
+    .replace(/^ ?(.*?) ?@beta .*/, '**Preview.** $1')
     .trim();

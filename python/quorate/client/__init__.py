@@ -9,7 +9,14 @@ from ._async_client import AsyncQuorateClient
 from ._client import QuorateClient
 from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, WorkflowRequest
 from ._streams import ChunkEvent, EndEvent, ResetEvent, StreamEvent
-from ._tasks import InvalidPayloadError, Submitted, Task, TaskFailedError, TasksRejectedError, WaitTimeoutError
+from ._tasks import (
+    InvalidPayloadError,
+    Submitted,
+    Task,
+    TaskFailedError,
+    TasksRejectedError,
+    WaitTimeoutError,
+)
 
 __all__ = [
     "AsyncQuorateClient",

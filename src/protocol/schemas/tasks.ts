@@ -381,8 +381,11 @@ export const TaskViewFields = {
   attempts: Type.Array(AttemptSchema),
   result: Nullable(AttemptResultSchema),
 };
-/** The fields that a task's view only has if they apply to that task. */
-const OptionalViewFieldsSchema = Type.Partial(
+/**
+ * The fields that a task's view only has if they apply to that task. The export lets the build find
+ * their descriptions.
+ */
+export const OptionalViewFieldsSchema = Type.Partial(
   Type.Object({
     retrying: Type.Optional(
       Type.Object(

@@ -51,8 +51,7 @@ const MISTAKES: [task: object, field: string, reason: RegExp][] = [
   [{ nmae: 'double', input: 1 }, 'run', /is missing: .* The task has: .*nmae/],
   [{ name: 'other', inptu: 1 }, 'inptu', /unknown field/],
   [{ name: 'double', data: 1 }, 'data', /did you mean input/],
-  [{ name: 'double', attempts: 5 }, 'attempts', /did you mean maxAttempts/],
-  [{ name: 'double', jobId: 'a' }, 'jobId', /did you mean id/],
+  [{ name: 'other', attempts: 5 }, 'attempts', /did you mean maxAttempts/],
   [{ handler: 'double' }, 'run', /give a handler's name/],
 ];
 

@@ -57,6 +57,11 @@ t.test(
   },
 );
 
+t.test("a task with BullMQ's jobId is told our name", async (t) => {
+  const { client } = await start(t, {});
+  await t.rejects(client.submit('echo', 1, { jobId: 'a' } as never), /jobId: .*did you mean id/);
+});
+
 t.test('the waitTimeout of run ends the wait, and the task continues', async (t) => {
   const cluster = await start(t, { echo: (input) => input });
   const { client } = cluster;

@@ -12,6 +12,7 @@ import {
   readTaskPage,
   type TaskPageOptions,
 } from '../../../../src/manager/api/handlers/list-tasks.js';
+import { getInputParser } from '../../../../src/manager/api/http/input.js';
 import type { FullTask } from '../../../../src/model/model.js';
 import { EVERYTHING } from '../../../../src/model/scope.js';
 import type { ResponseOf } from '../../../../src/protocol/http.js';
@@ -347,9 +348,14 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
   t.same(await list({ pendingReason: 'dependency' }), ['next']);
   t.equal((await list({ pendingReason: 'scheduled' })).length, 5);
   await t.rejects(list({ pendingReason: 'limit', state: 'failed' }), { code: 'invalidRequest' });
-  await t.rejects(list({ pendingReason: 'other' as never }), {
-    message: /one of (?!.*backlog).*limit/,
-  });
+});
+
+t.test('pendingReason accepts the groups that 0.12.0 sends, but does not offer them', async (t) => {
+  const parse = (pendingReason: string) =>
+    getInputParser('listTasks')({ params: {}, query: { pendingReason }, body: null }).query;
+  for (const group of ['backlog', 'delayed', 'retrying'])
+    t.same(parse(group), { pendingReason: group });
+  t.throws(() => parse('other'), { message: /one of (?!.*backlog).*limit/ });
 });
 
 t.test(

@@ -2,9 +2,9 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import { SimRandom } from '../sim/random.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { createWait } from '../support/wait.js';
 
 /**
  * Runs random process trees on a real worker and ends them in random ways. Checks that no process
@@ -13,6 +13,7 @@ import { LocalCluster } from '../support/local-cluster.js';
  */
 
 const WAIT_MS = 120_000;
+const until = createWait({ withinMs: WAIT_MS, everyMs: 50 });
 /** A leftover process that ignores SIGTERM makes a stopping worker wait this long. */
 const GRACE_MS = 10_000;
 const AT_ONCE = 25;
@@ -185,7 +186,10 @@ async function round(
   const staying = plans.filter(({ outcome }) => outcome === workerEnd);
   await Promise.all(
     plans.map(async (plan) => {
-      if (plan.outcome === workerEnd) return until(`${plan.description}\nto run`, () => up(plan));
+      if (plan.outcome === workerEnd) {
+        await until(`${plan.description}\nto run`, () => up(plan));
+        return;
+      }
       if (plan.outcome === 'cancel') {
         await until(`${plan.description}\nto run`, () => up(plan));
         await client.cancel(plan.id);
@@ -266,14 +270,6 @@ const SIGNAL_NUMBERS: Record<string, number> = {
 
 const broken = (plan: Plan, how: string): Error =>
   new Error(`a program ${how}\n${plan.description}`);
-
-async function until(what: string, holds: () => boolean): Promise<void> {
-  const untilMs = systemClock.nowMs() + WAIT_MS;
-  while (!holds()) {
-    if (systemClock.nowMs() > untilMs) throw new Error(`waited ${WAIT_MS / 1000} s for ${what}`);
-    await sleep(systemClock, 50);
-  }
-}
 
 interface Process {
   readonly pid: number;

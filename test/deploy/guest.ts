@@ -13,8 +13,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { packageRoot } from '../support/package-root.js';
+import { createWait } from '../support/wait.js';
 import { debootstrap, must } from './engine.js';
 
 /** The first machine of docs/operations/setup.md. */
@@ -116,19 +116,11 @@ export function buildGuest(baseTree: string, directory: string): void {
 }
 
 /** Repeats `check` until it returns true. An error counts as false. */
-export async function eventually(what: string, check: () => Promise<boolean>): Promise<void> {
-  const deadline = performance.now() + STEP_TIMEOUT_MS;
-  let cause: unknown;
-  while (performance.now() < deadline) {
-    try {
-      if (await check()) return;
-    } catch (error) {
-      cause = error;
-    }
-    await delay(1000);
-  }
-  throw new Error(`timed out: ${what}`, { cause });
-}
+export const eventually = createWait({
+  withinMs: STEP_TIMEOUT_MS,
+  everyMs: 1000,
+  ignoresErrors: true,
+});
 
 /**
  * Debian with systemd and cgroup v2 under QEMU: one emulated core, 1.5 GiB, no swap. The caller

@@ -14,15 +14,13 @@ import { everyView, readJournals, sameRevision } from '../support/demo/evidence.
 import { type Evidence, judge, type Verdict } from '../support/demo/verdict.js';
 import { LocalCluster, type LocalClusterOptions } from '../support/local-cluster.js';
 import { packageRoot } from '../support/package-root.js';
+import { WAIT_MS, waitFor } from '../support/wait.js';
 import { type FetchOptions, fetchWith } from './http.js';
 
 export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
-/** Only catches hangs. It is long enough that a slow machine does not reach it. */
-export const WAIT_MS = 90_000;
-/** The pause between two looks grows slowly, because looking takes CPU time from the cluster. */
-const FIRST_POLL_MS = 25;
-const MAX_POLL_MS = 100;
+
+export { WAIT_MS, waitFor };
 
 /** The violated guarantees, each with the affected ids. A test expects {}. */
 export function faults(verdict: Verdict): Record<string, readonly string[]> {
@@ -62,23 +60,6 @@ export function temporary(t: Test): string {
     }
   });
   return directory;
-}
-
-/** Polls `look` until it returns a value. On timeout, `seen` describes the last observation. */
-export async function waitFor<T>(
-  what: string,
-  look: () => Promise<T | null | false | undefined> | T | null | false | undefined,
-  seen: () => string = () => '',
-  withinMs = WAIT_MS,
-): Promise<T> {
-  const untilMs = systemClock.nowMs() + withinMs;
-  for (let pollMs = FIRST_POLL_MS; ; pollMs = Math.min(pollMs + 2, MAX_POLL_MS)) {
-    const found = await look();
-    if (found !== null && found !== false && found !== undefined) return found;
-    if (systemClock.nowMs() > untilMs)
-      throw new Error(`waited ${withinMs / 1000} s for ${what}; ${seen() || 'timed out'}`);
-    await sleep(systemClock, pollMs);
-  }
 }
 
 export interface CliResult {

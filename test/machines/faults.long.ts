@@ -17,10 +17,9 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { callUnverified } from '../../src/client/fetch-ca.js';
 import { QuorateClient } from '../../src/index.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { containing } from '../pattern.js';
+import { createWait } from '../support/wait.js';
 import { type Bed, type Machine, type Result, runInBed } from './bed.js';
 import { type Entry, packBuild, QUORATE, runQuorate, writeClusterFile } from './package.js';
 
@@ -43,13 +42,7 @@ const FAKE_SYSTEMCTL_SCRIPT = `#!/bin/sh
 [ "$1" = enable ] || exec /bin/systemctl "$@"
 rm $0; flock /run/quorate-cluster.lock false`;
 
-const until = (what: string, look: () => boolean | Promise<boolean>) =>
-  waitFor(
-    what,
-    () => sleep(systemClock, 200).then(look),
-    () => '',
-    PATIENCE_MS,
-  );
+const until = createWait({ withinMs: PATIENCE_MS, everyMs: 200, pausesFirst: true });
 
 /** When systemd began to stop the machine's unit, and when the unit had started again, in seconds. */
 async function listRestarts(machine: Machine, since: number): Promise<[number, number][]> {

@@ -11,9 +11,9 @@ import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../src/index.js';
-import { waitFor } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';
+import { createWait } from '../support/wait.js';
 import { type Machine, runInBed } from './bed.js';
 import {
   applyCluster,
@@ -25,8 +25,7 @@ import {
 } from './package.js';
 
 const PATIENCE_MS = 120_000;
-const until = (what: string, look: () => Promise<boolean>) =>
-  waitFor(what, look, () => '', PATIENCE_MS);
+const until = createWait({ withinMs: PATIENCE_MS });
 const BASE = process.env['BASE_BUILD'];
 
 await runInBed(async (bed) => {

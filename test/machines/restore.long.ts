@@ -15,11 +15,10 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { GetObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
 import { createRecoveryKey } from '../../src/manager/keys/recovery-key.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import { BUCKET, skipWithout, startStore, type TestStore } from '../backups/stores.js';
-import { waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { containing } from '../pattern.js';
+import { createWait } from '../support/wait.js';
 import { type Machine, type Result, runInBed } from './bed.js';
 import { type Entry, packBuild, QUORATE, writeClusterFile } from './package.js';
 
@@ -56,13 +55,7 @@ volumes:
   uploads: { backup: { live: true } }
 `;
 
-const until = <Value>(what: string, look: () => Promise<Value>) =>
-  waitFor(
-    what,
-    () => sleep(systemClock, 500).then(look),
-    () => '',
-    PATIENCE_MS,
-  );
+const until = createWait({ withinMs: PATIENCE_MS, everyMs: 500, pausesFirst: true });
 
 await runInBed(async (bed) => {
   const skip = skipWithout('minio') || skipWithout('garage');

@@ -9,11 +9,10 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { waitFor } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';
 import { packageRoot } from '../support/package-root.js';
+import { createWait } from '../support/wait.js';
 import { type Machine, runInBed } from './bed.js';
 import {
   applyCluster,
@@ -25,13 +24,7 @@ import {
 } from './package.js';
 
 const BASE = process.env['BASE_BUILD'] ?? packageRoot();
-const until = (what: string, look: () => boolean | Promise<boolean>) =>
-  waitFor(
-    what,
-    () => sleep(systemClock, 500).then(look),
-    () => '',
-    180_000,
-  );
+const until = createWait({ withinMs: 180_000, everyMs: 500, pausesFirst: true });
 
 await runInBed(async (bed) => {
   const add = (name: string) => bed.add(name);

@@ -15,7 +15,6 @@ import {
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import { startStore, type TestStore } from '../backups/stores.js';
 import {
   ADD_TRAEFIK_SCRIPT,
@@ -29,6 +28,7 @@ import { startReceiver } from '../e2e/monitoring/receiver.js';
 import type { Bed, Machine } from '../machines/bed.js';
 import { editFile } from '../machines/guide.js';
 import { PACKED_FILE, usePackedFile } from '../support/own-package.js';
+import { createWait } from '../support/wait.js';
 import { INSTALLED } from '../week/install.js';
 import { MailServer, PaymentApi } from '../week/providers.js';
 import { getScript, getScripts, runScript } from '../week/readme.js';
@@ -54,22 +54,7 @@ export function logError(error: unknown): null {
 }
 
 /** Waits until `look` finds something. An error counts as "not yet". */
-export async function until<T>(
-  what: string,
-  look: () => Promise<T | false | undefined> | T | false | undefined,
-): Promise<T> {
-  let lastError: unknown;
-  for (const endMs = performance.now() + HANG_MS; performance.now() < endMs; ) {
-    try {
-      const found = await look();
-      if (found !== false && found !== undefined) return found;
-    } catch (error) {
-      lastError = error;
-    }
-    await sleep(systemClock, 1000);
-  }
-  throw new Error(`waited in vain for ${what}`, { cause: lastError });
-}
+export const until = createWait({ withinMs: HANG_MS, everyMs: 1000, ignoresErrors: true });
 
 /** The machines by their names in the bookshop's cluster.yaml. Traefik runs on n2. */
 export type Machines = Readonly<Record<'m1' | 'n2' | 'n3', Machine>>;

@@ -46,8 +46,8 @@ async function signUp(project: Project, name: string, command: string, ready = '
   server.child.stdout?.on('data', (text) => {
     output += text;
   });
-  const waitFor: typeof until = async (...args) =>
-    void (await Promise.race([server, until(...args)]));
+  const waitFor = (what: string, holds: () => boolean | Promise<boolean>) =>
+    Promise.race([server, until(what, holds)]);
 
   const url = `http://127.0.0.1:${PORT}/signups`;
   await waitFor(ready, () => output.includes(ready));

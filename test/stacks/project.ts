@@ -1,7 +1,6 @@
-import assert from 'node:assert/strict';
 import type { PromiseWithChild } from 'node:child_process';
-import { setTimeout } from 'node:timers/promises';
 import type { LocalCluster } from '../support/local-cluster.js';
+import { createWait } from '../support/wait.js';
 
 /** An application that has installed the packed file. */
 export interface Project {
@@ -16,10 +15,4 @@ export interface Project {
 export const TSC = 'tsc --strict --target es2022 --types node';
 export const NEST_TSC = `${TSC} --skipLibCheck --module commonjs --experimentalDecorators --emitDecoratorMetadata`;
 
-export async function until(what: string, isDone: () => boolean | Promise<boolean>): Promise<void> {
-  const limit = AbortSignal.timeout(120_000);
-  while (!(await isDone())) {
-    assert.ok(!limit.aborted, `waited in vain for ${what}`);
-    await setTimeout(100);
-  }
-}
+export const until = createWait({ withinMs: 120_000, everyMs: 100 });

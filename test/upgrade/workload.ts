@@ -2,8 +2,8 @@
 import { randomBytes } from 'node:crypto';
 import type { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
+import { createWait } from '../support/wait.js';
 import { Ledger } from './ledger.js';
 import type { Release } from './machine.js';
 
@@ -24,8 +24,7 @@ const EXPECTED_ORDER = {
 };
 
 /** Like `waitFor`, for conditions that are costly to check or take minutes. */
-export const poll = <T>(what: string, look: () => Promise<T | false | undefined>): Promise<T> =>
-  waitFor(what, () => sleep(systemClock, 250).then(look), undefined, 300_000);
+export const poll = createWait({ withinMs: 300_000, everyMs: 250, pausesFirst: true });
 
 /** Calls `action` again and again. The returned function stops that, and resolves to the errors. */
 export function repeat(t: Test, pauseMs: number, action: () => Promise<unknown>) {

@@ -6,9 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { TaskView } from '../../src/client/index.js';
 import { createRecoveryKey } from '../../src/manager/keys/recovery-key.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import { startStore } from '../backups/stores.js';
-import { waitFor } from '../e2e/cluster.js';
 import {
   addImage,
   type Pebble,
@@ -17,6 +15,7 @@ import {
   TRAEFIK_SCRIPT,
   writeApiCertificate,
 } from '../e2e/https.js';
+import { createWait } from '../support/wait.js';
 import { Cluster, NODES, OUTSIDE, PROXY_NODE } from './cluster.js';
 import { READERS } from './plan.js';
 import { MailServer, PaymentApi } from './providers.js';
@@ -40,18 +39,7 @@ const POLL_MS = 500;
 const HANG_MS = 5 * 60_000;
 
 /** Like `waitFor`, but light on the machine. An error counts as "not yet". */
-export function poll<T>(what: string, look: () => Promise<T | false>): Promise<T> {
-  let last = '';
-  const lookOnce = async (): Promise<T | false> => {
-    const found = await look().catch((error: Error) => {
-      last = error.message;
-      return false as const;
-    });
-    if (found === false) await sleep(systemClock, POLL_MS);
-    return found;
-  };
-  return waitFor(what, lookOnce, () => last, HANG_MS);
-}
+export const poll = createWait({ withinMs: HANG_MS, everyMs: POLL_MS, ignoresErrors: true });
 
 /** Works out from its handler and its arguments which mail a task sends. Returns null if it sends none. */
 function toMailTask(

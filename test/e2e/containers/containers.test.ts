@@ -22,6 +22,7 @@ import { pullImage } from '../../../src/worker/executors/docker/pull.js';
 import t from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { createWait } from '../../support/wait.js';
 import { childrenOf } from '../children.js';
 
 t.setTimeout(600_000);
@@ -84,13 +85,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     run: Partial<Container> = {},
   ) => task(id, { command: ['sh', '-c', script], ...run }, more);
 
-  const until = async (what: string, holds: () => Promise<boolean> | boolean): Promise<void> => {
-    const untilMs = performance.now() + WAIT.timeout;
-    while (!(await holds())) {
-      if (performance.now() > untilMs) throw new Error(`not within ${WAIT.timeout} ms: ${what}`);
-      await new Promise((resolve) => setTimeout(resolve, 50));
-    }
-  };
+  const until = createWait({ withinMs: WAIT.timeout, everyMs: 50 });
 
   const isRunning = async (id: string): Promise<boolean> =>
     (await client.getTask(id)).state === 'running' &&

@@ -13,10 +13,10 @@ import {
   managerArgs,
 } from '../../../src/cli/lib/children.js';
 import { QuorateClient, Worker } from '../../../src/index.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import t, { type Test } from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
+import { createWait } from '../../support/wait.js';
 import { temporary } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 import { startReceiver } from './receiver.js';
@@ -27,10 +27,7 @@ t.jobs = 5;
 const THREE_MINUTES_MS = 180_000;
 const ENV = { QUORATE_EXEC_USER: String(process.getuid?.()), DOCKER_HOST: 'unix:///no-engine' };
 
-async function until(what: string, condition: () => unknown, withinMs = THREE_MINUTES_MS) {
-  for (const deadline = Date.now() + withinMs; !(await condition()); await sleep(systemClock, 250))
-    if (Date.now() > deadline) throw new Error(`not within ${withinMs} ms: ${what}`);
-}
+const until = createWait({ withinMs: THREE_MINUTES_MS, everyMs: 250 });
 
 /**
  * Adds the channel `ops` for messages and the watchdog `dog` for heartbeats, and returns their
@@ -56,16 +53,14 @@ async function watch(t: Test, client: QuorateClient) {
     messages,
     async waitForMessage(pattern: RegExp, withinMs?: number): Promise<void> {
       const startedAt = Date.now();
-      await until(
-        String(pattern),
-        () => messages().some((message) => pattern.test(message)),
-        withinMs,
-      );
+      const hasArrived = () => messages().some((message) => pattern.test(message));
+      await until(String(pattern), hasArrived, undefined, withinMs);
       t.comment(`${pattern} was announced after ${Math.round((Date.now() - startedAt) / 1000)} s`);
     },
     async watchTwoMinutes(): Promise<void> {
       const count = receiver.to('/dog').length + 3;
-      await until('heartbeats', () => receiver.to('/dog').length >= count, 2 * THREE_MINUTES_MS);
+      const hasBeaten = () => receiver.to('/dog').length >= count;
+      await until('heartbeats', hasBeaten, undefined, 2 * THREE_MINUTES_MS);
     },
   };
 }
@@ -203,7 +198,7 @@ t.test('10,000 failures and three failovers give a handful of messages', async (
     for (let round = 1; round <= 4; round++) {
       await client.submitMany(Array.from({ length: 2500 }, () => task));
       const hasFailed = async () => (await client.cluster.get()).tasks.failed === round * 2500;
-      await until('the tasks have failed', hasFailed, 2 * THREE_MINUTES_MS);
+      await until('the tasks have failed', hasFailed, undefined, 2 * THREE_MINUTES_MS);
       if (round === 2) await inbox.waitForMessage(/tasksFailed/);
       if (round === 4) break;
       const leader = await cluster.leader();

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
-import { waitUntil } from '../worker/programs.js';
+import { waitUntil } from '../../support/wait.js';
 
 t.setTimeout(200_000);
 

@@ -19,8 +19,9 @@ import { problem } from '../../../src/protocol/errors.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
+import { waitUntil } from '../../support/wait.js';
 import { freePort } from '../manager/process-helpers.js';
-import { listen, openTransport, PATIENCE_MS, sendJson, waitUntil } from './http-helpers.js';
+import { listen, openTransport, PATIENCE_MS, sendJson } from './http-helpers.js';
 
 t.setTimeout(300_000);
 

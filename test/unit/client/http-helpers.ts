@@ -51,15 +51,3 @@ export const sendJson = (
   response.writeHead(status, { 'content-type': type });
   response.end(JSON.stringify(value));
 };
-
-export async function waitUntil(
-  what: string,
-  holds: () => boolean,
-  withinMs = PATIENCE_MS,
-): Promise<void> {
-  const untilMs = performance.now() + withinMs;
-  while (!holds()) {
-    if (performance.now() > untilMs) throw new Error(`not within ${withinMs} ms: ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
-}

@@ -6,8 +6,9 @@ import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
+import { waitUntil } from '../../support/wait.js';
 import { freePort } from '../manager/process-helpers.js';
-import { listen, openTransport, PATIENCE_MS, sendJson, waitUntil } from './http-helpers.js';
+import { listen, openTransport, PATIENCE_MS, sendJson } from './http-helpers.js';
 
 t.setTimeout(300_000);
 

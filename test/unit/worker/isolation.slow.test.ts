@@ -26,7 +26,8 @@ import { OWN_PROCESS_KEY } from '../../../src/worker/resources/processes.js';
 import { allocate, forkUntilRejected } from '../../deploy/workloads.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { folder, waitUntil } from './programs.js';
+import { waitUntil } from '../../support/wait.js';
+import { folder } from './programs.js';
 
 const isRoot = process.getuid?.() === 0;
 /** A user without an account, in a cluster that is not for development. */

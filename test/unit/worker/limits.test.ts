@@ -25,7 +25,8 @@ import {
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { packageRoot } from '../../support/package-root.js';
-import { folder, isRunning, waitUntil } from './programs.js';
+import { waitUntil } from '../../support/wait.js';
+import { folder, isRunning } from './programs.js';
 
 t.test('the worker finds its own control group', async (t) => {
   /** Builds /proc/self/mountinfo. The second argument of `parseCgroupPath` is /proc/self/cgroup. */

@@ -18,7 +18,8 @@ import { gunzipSync } from 'node:zlib';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { folder, launcher, processes, uniqueSleep, waitUntil, written } from './programs.js';
+import { waitUntil } from '../../support/wait.js';
+import { folder, launcher, processes, uniqueSleep, written } from './programs.js';
 
 t.setTimeout(300_000);
 

@@ -21,18 +21,6 @@ export function folder(t: Test): string {
   return path;
 }
 
-export async function waitUntil(
-  what: string,
-  holds: () => boolean,
-  withinMs = 90_000,
-): Promise<void> {
-  const untilMs = performance.now() + withinMs;
-  while (!holds()) {
-    if (performance.now() > untilMs) throw new Error(`not within ${withinMs} ms: ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
-}
-
 /** The content of a file, or '' if the file does not exist yet. */
 export const written = (path: string): string =>
   existsSync(path) ? readFileSync(path, 'utf8') : '';

@@ -7,7 +7,8 @@ import { silentLogger } from '../../../src/shared/logger.js';
 import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
 import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { folder, isRunning, waitUntil } from './programs.js';
+import { waitUntil } from '../../support/wait.js';
+import { folder, isRunning } from './programs.js';
 
 t.setTimeout(300_000);
 
@@ -103,7 +104,7 @@ t.test(
     host.stdout.setEncoding('utf8').on('data', (chunk: string) => {
       text += chunk;
     });
-    await waitUntil('the host has printed its status', () => text.endsWith('\n'), 60_000);
+    await waitUntil('the host has printed its status', () => text.endsWith('\n'));
     const status = JSON.parse(text) as { threw: boolean; warned: string[]; pids: number[] };
     t.teardown(() => {
       for (const pid of status.pids) if (isRunning(pid)) process.kill(pid, 'SIGKILL');
@@ -116,6 +117,6 @@ t.test(
     t.ok(status.pids.every(isRunning));
 
     host.kill('SIGKILL');
-    await waitUntil('both programs have ended', () => !status.pids.some(isRunning), 60_000);
+    await waitUntil('both programs have ended', () => !status.pids.some(isRunning));
   },
 );

@@ -2,7 +2,8 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { folder, launcher, waitUntil } from './programs.js';
+import { waitUntil } from '../../support/wait.js';
+import { folder, launcher } from './programs.js';
 
 const canMount = spawnSync('unshare', ['--mount', 'true']).status === 0;
 

@@ -14,7 +14,8 @@ import { ISOLATION_MODES, type Isolation } from '../../../src/worker/executors/e
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { findPython } from '../../support/python.js';
-import { folder, launcher, waitUntil, written } from './programs.js';
+import { waitUntil } from '../../support/wait.js';
+import { folder, launcher, written } from './programs.js';
 
 t.setTimeout(0);
 const STOP_SCOPE = new URL('../../../src/worker/executors/exec/stop-scope.js', import.meta.url);

@@ -1,7 +1,9 @@
 /** Steps with the option `irreversible` (docs/guides/steps.md#irreversible-steps). */
-import type { StepContext } from '../../../src/index.js';
+import type { HandlerContext, StepContext } from '../../../src/index.js';
+import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { openFleet } from '../../unit/probation/fleet.js';
 import { raise, START } from '../../unit/sdk/step-cluster.js';
 import { refuse, startSaga } from './saga-cluster.js';
 
@@ -166,4 +168,27 @@ t.test('the option must be a boolean', async (t) => {
   const { submit, outcomeAfter } = await startSaga(t);
   await submit((_, { step }) => step('ship', () => {}, { irreversible: 'no' as never }));
   t.equal(await outcomeAfter('1m'), 'invalidStep');
+});
+
+t.test('the step is refused before it runs, until the upgrade is finished', async (t) => {
+  const log: string[] = [];
+  const order = async (_: unknown, { step }: HandlerContext) => {
+    await step('charge', () => log.push('charge'), { undo: () => log.push('refund') });
+    await step('ship', () => log.push('ship'), IRREVERSIBLE);
+  };
+  const fleet = await openFleet(t, { v1: { order } });
+  const { state } = fleet.cluster;
+  const { version } = state;
+
+  state.version = OLDEST_VERSION;
+  const id = await fleet.submit('order');
+  await fleet.elapse(5000);
+  const { undo, result } = await fleet.getTask(id);
+  t.same([undo, log], ['outstanding', ['charge']]);
+  t.match(result?.error, containing('quorate upgrade finish'));
+
+  state.version = version;
+  await fleet.cluster.call('retryTask', { params: { id } });
+  await fleet.elapse(5000);
+  t.same([(await fleet.getTask(id)).state, log], ['succeeded', ['charge', 'ship']]);
 });

@@ -285,7 +285,13 @@ t.test('one timeout replaces all connections that a proxy has forgotten', async 
   t.match(await first, { kind: 'unreachable', sent: true });
 
   // The pool would close idle connections by itself after 30 s.
-  await waitUntil('the idle connections are closed', () => sockets.size === 0, 20_000);
+  const describeOpen = () => `${sockets.size} are open`;
+  await waitUntil(
+    'the idle connections are closed',
+    () => sockets.size === 0,
+    describeOpen,
+    20_000,
+  );
   t.match(await call(), { kind: 'ok' });
 });
 

@@ -407,7 +407,9 @@ class Engine implements Storage {
 
     const { generation } = this.#head;
     const range = toRange(stateKey(generation, gte), stateKey(generation, lt), PAGE_BYTES);
-    yield* verifyRecords(this.#device, range);
+    // PERF: reading ahead would fill the pauses between the slices, because receiving a page of
+    // small records takes longer than verifying it.
+    yield* verifyRecords(this.#device, readPages(this.#device.pages(range, null), 'the state'));
     this.#assertUsable();
     deferral.markVerified();
   }

@@ -1,4 +1,4 @@
-import { type Device, type ScanRange, toRange } from './device.js';
+import { type Device, type DeviceRecord, toRange } from './device.js';
 import type { Head } from './head.js';
 import { END_KEY, generationEnd, parseGeneration, parseStateKey, stateKey } from './keys.js';
 import { damaged, decodeRecord } from './record.js';
@@ -28,16 +28,19 @@ export async function verifyState(
           toRange(first, stateKey(generation, skipped.gte)),
           toRange(stateKey(generation, skipped.lt), end),
         ];
-  for (const range of ranges) await finish(verifyRecords(device, range, visit));
+  for (const range of ranges) {
+    const pages = readAhead(readPages(device.pages(range, null), 'the state'));
+    await finish(verifyRecords(device, pages, visit));
+  }
 }
 
-/** Verifies the checksums of the records in a range, and yields after each page. */
+/** Verifies the checksums of the records in the pages, and yields after each page. */
 export async function* verifyRecords(
   device: Device,
-  range: ScanRange,
+  pages: AsyncIterable<readonly DeviceRecord[]>,
   visit?: StateVisitor,
 ): AsyncGenerator<void> {
-  for await (const page of readAhead(readPages(device.pages(range, null), 'the state'))) {
+  for await (const page of pages) {
     for (const [key, value] of page) {
       const body = decodeRecord(key, value);
       visit?.(parseStateKey(key), body);

@@ -40,7 +40,7 @@ import { findCause } from './service-causes.js';
 import { computeMemoryAlerts, computeServiceAlerts } from './services.js';
 import type { AlertSources } from './sources.js';
 import { computeSpreadAlerts } from './spread.js';
-import { computeStallAlerts } from './stalls.js';
+import { computeBlockAlerts, computeStallAlerts } from './stalls.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
 import { listTrouble } from './trouble.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';
@@ -118,6 +118,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeFirewallAlerts(state, scope, maxNamed),
     ...computeNodeProblemAlerts(replica, scope, maxNamed),
     ...listTrouble(state, scope, maxNamed),
+    ...computeBlockAlerts(replica, scope, maxNamed),
     ...computeUndoAlerts(state, scope, maxNamed),
     ...computeScheduleAlerts(state, scope, maxNamed),
     ...(isForPerson

@@ -2,20 +2,25 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isStuck } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
+import type { Task } from '../../model/model.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Stall } from '../leadership/queues/stalls.js';
+import { type Stall, usesRoom } from '../leadership/queues/stalls.js';
 import type { Replica } from '../replica/replica.js';
 
-const MAX_NAMED_QUEUES = 3;
+const MAX_NAMED = 3;
 /** The facts of an alert are stored with each channel, so they must stay small. */
 const MAX_STORED_QUEUES = 10;
+/** The leader does not know a worker's `maxBlock`, so it waits far longer than the default. */
+const MAX_BLOCK_MS = 30 * 60_000;
+/** A worker that may end its own process gets this much time to do so. */
+const BLOCK_MARGIN_MS = 5000;
 
 /** The queues whose tasks wait for attempts that hang. Only the leader knows these queues. */
 export function computeStallAlerts(
   replica: Replica,
   scope: Scope,
-  maxNamed = MAX_NAMED_QUEUES,
+  maxNamed = MAX_NAMED,
 ): DetailedAlert[] {
   const { state, leadership } = replica;
   if (leadership === null) return [];
@@ -58,4 +63,32 @@ function describeStall(
     ? 'That task has ignored its timeout or a request to stop, so restart its worker.'
     : `If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
   return `${summary} ${culprit} ${advice}`;
+}
+
+const getBlockLimitMs = ({ options }: Task): number =>
+  options.timeout > 0 ? options.timeout + options.stopTimeout : MAX_BLOCK_MS;
+
+/**
+ * Names one task of each worker that has been blocked for longer than any of its tasks may run, such
+ * as an embedded agent in `execSync`. That worker may never have reported the start of its tasks, so
+ * they are not marked as stuck, and no queue stalls as long as other nodes take the new tasks.
+ */
+export function computeBlockAlerts(
+  { state, leadership }: Replica,
+  scope: Scope,
+  maxNamed = MAX_NAMED,
+): DetailedAlert[] {
+  const alerts = [...state.nodes.values()].flatMap(({ id, session, assigned }) => {
+    const blockedMs = leadership?.busy.busyMs(id, session, leadership.host.clock.nowMs()) ?? 0;
+    if (blockedMs === 0) return [];
+
+    const jobs = [...assigned.values()].filter(usesRoom);
+    const isOverdue = jobs.every((job) => blockedMs > getBlockLimitMs(job) + BLOCK_MARGIN_MS);
+    const task = jobs.find((job) => canSee(scope, job));
+    if (!isOverdue || task === undefined || jobs.some(isStuck)) return [];
+
+    const text = `Task ${task.id} is stuck on node ${id}, whose event loop has been blocked for ${formatDuration(blockedMs)}. Restart that worker, or the application that embeds it.`;
+    return createAlert('taskStuck', task.id, text, `tasks/${encodeURIComponent(task.id)}`);
+  });
+  return alerts.slice(0, maxNamed);
 }

@@ -97,10 +97,12 @@ const REPLACED: Record<string, string> = {
     import { Worker } from 'node:worker_threads';
     const assets = {${THREAD_LOADERS.join(',')}};
     // With \`eval\`, Node.js skips the modules of --import. Handlers need those, as for TypeScript.
-    export const startThread = (path, options) =>
-      path === 'executors/handler/handler-thread.js'
-        ? new Worker(new URL('data:text/javascript,' + encodeURIComponent(assets[path]())), options)
-        : new Worker(assets[path](), { ...options, eval: true });
+    export const startThread = (path, options) => {
+      if (!options.loadsImports) return new Worker(assets[path](), { ...options, eval: true });
+      const url = new URL('data:text/javascript,' + encodeURIComponent(assets[path]()));
+      // Such a thread has no process.argv[1], which modules read to see whether they are the script.
+      return new Worker(url, { ...options, argv: [options.name] });
+    };
     // They are part of the code, because an upgrade replaces the files under a running worker.
     const scripts = {${SCRIPT_TEXTS.join(',')}};
     export const readScript = (path) => scripts[path];

@@ -14,7 +14,12 @@ export const THREADS = [
 
 const locate = (path: string): URL => new URL(`../${path}`, import.meta.url);
 
-export const startThread = (path: (typeof THREADS)[number], options: WorkerOptions): Thread =>
+interface ThreadOptions extends WorkerOptions {
+  /** In the bundle, a thread loads the modules of `--import` only if this is true. */
+  readonly loadsImports?: boolean;
+}
+
+export const startThread = (path: (typeof THREADS)[number], options: ThreadOptions): Thread =>
   new Thread(locate(path), options);
 
 /** The text of a Perl program. `path` is relative to src/worker. */

@@ -1,8 +1,9 @@
 /**
  * An application whose handlers hang, for hangs.test.ts. It runs a worker, or with `--agent` an
- * embedded agent. With `--threads`, the worker's threads load this module for its handlers.
+ * embedded agent. With `--threads`, the worker's threads load this module for its handlers. The URL
+ * of a Python file adds the handlers of that file.
  */
-import { execSync, spawn } from 'node:child_process';
+import { execSync, type SpawnOptions, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { isMainThread } from 'node:worker_threads';
 import { startAgent } from '../../../src/agent/index.js';
@@ -12,6 +13,16 @@ const handlers = defineHandlers({
   execSync: (command: string) => void execSync(command, { stdio: 'ignore' }),
   execSyncWithoutEnv: (command: string) => void execSync(command, { stdio: 'ignore', env: {} }),
   spawn: (command: string) => once(spawn(command, { shell: true, stdio: 'ignore' }), 'exit'),
+  /** Starts a program that outlives the attempt, and returns its pid. */
+  leave({ command, options }: { command: string; options: SpawnOptions }) {
+    const child = spawn(command, { shell: true, ...options });
+    child.unref();
+    return child.pid;
+  },
+  describeThread: () => ({
+    script: typeof process.argv[1],
+    isPreloaded: 'preloaded' in globalThis,
+  }),
   /** Runs the command, and then fills the heap of its thread. */
   outOfMemory(command: string) {
     execSync(command, { stdio: 'ignore' });
@@ -37,11 +48,12 @@ async function main(): Promise<void> {
     return;
   }
 
+  const python = process.argv.find((argument) => argument.endsWith('.py'));
   await new Worker({
     ...options,
     ...(process.argv.includes('--threads')
       ? { handlers: new URL(import.meta.url), threads: 4 }
-      : { handlers }),
+      : { handlers: python === undefined ? handlers : [handlers, new URL(python)] }),
     managers: [process.env['QUORATE_MANAGERS'] as string],
     dataDir: null,
   }).start();

@@ -5,15 +5,17 @@
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { on, once } from 'node:events';
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { WebSocket } from 'ws';
+import type { Alert } from '../../../src/model/alert.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { tryReadFile } from '../../../src/shared/try-read.js';
 import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.js';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { environmentFor, TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { CLI, environmentFor, TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 
@@ -41,11 +43,11 @@ function startApp(t: Test, [command = '', ...args]: string[], env: Record<string
 }
 
 /** Starts a cluster whose only worker is this command. */
-async function start(t: Test, command = [process.execPath, APP]) {
+async function start(t: Test, command = [process.execPath, APP], ready = /^ready$/m) {
   const plainText = 'the application has no token';
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: [], plainText });
   const app = startApp(t, command, environmentFor(local.addresses));
-  await app.untilPrinted(/^ready$/m);
+  await app.untilPrinted(ready);
 
   const waitForEnd = (id: string) => client.waitFor(id, { timeout: WAIT_MS });
   return { client, app, waitForEnd };
@@ -75,6 +77,26 @@ t.test('a native call that outlasts its timeout ends the worker, and the attempt
   await app.untilPrinted(HUNG);
   t.match(await waitForEnd(id), { state: 'failed', attempts: [{ outcome: 'lost' }] });
 });
+
+const hasPython = spawnSync('python3', ['--version']).status === 0;
+
+t.test(
+  'a handler in another process does not protect a native call',
+  { skip: !hasPython && 'needs python3' },
+  async (t) => {
+    const file = join(temporary(t), 'tasks.py');
+    const code = 'import os, quorate\n@quorate.handler\ndef system(line, _): os.system(line)\n';
+    writeFileSync(file, code);
+    const { client, app } = await start(t, [process.execPath, APP, pathToFileURL(file).href]);
+    const beside = createProgram(t);
+    await client.submit('system', beside.command);
+    await beside.untilStarted();
+
+    await client.submit('execSync', createProgram(t).command, SHORT);
+
+    t.equal(await app.untilEnded(), 'SIGKILL');
+  },
+);
 
 const UNSHARE = ['unshare', '--map-root-user', '--pid', '--kill-child'];
 const hasNamespaces = spawnSync('env', [...UNSHARE, 'true']).status === 0;
@@ -167,7 +189,14 @@ t.test('with --inspect, neither a breakpoint nor a native call ends the worker',
   await waitForEnd(paused.id);
   t.notMatch(app.getOutput(), /blocked/);
 
-  const blocked = await client.submit('execSync', `sleep ${TOO_LONG_SECONDS}`, SHORT);
+  // Like an embedded agent, this worker stays blocked, so a person has to be told.
+  const program = createProgram(t);
+  const blocked = await client.submit('execSync', program.command, SHORT);
+  const isAboutTask = ({ code, subject }: Alert) => code === 'taskStuck' && subject === blocked.id;
+  await waitFor('the alert', async () =>
+    (await client.cluster.getOverview()).alerts.some(isAboutTask),
+  );
+  program.release();
   t.match(await waitForEnd(blocked.id), { attempts: [{ outcome: 'timedOut' }] });
   t.notMatch(app.getOutput(), /blocked/);
 });
@@ -207,4 +236,42 @@ t.test('a thread that is ended takes only its own programs with it', NEEDS_LINUX
   t.not(readProcessKey(await spared.untilStarted()), '');
   spared.release();
   t.match(await waitForEnd(beside.id), { result: { value: [0, null] } });
+});
+
+t.test('a thread that is ended spares the daemons of earlier attempts', NEEDS_LINUX, async (t) => {
+  const { client, waitForEnd } = await start(t, [process.execPath, APP, '--threads']);
+  const [daemon, orphan] = [createProgram(t), createProgram(t)];
+  const [browser, helper] = [createProgram(t), createProgram(t)];
+  const leave = (command: string, options: object) => client.run('leave', { command, options });
+  await leave(daemon.command, { detached: true, stdio: 'ignore' });
+  await client.run('execSync', `${orphan.command} &`);
+  await leave(browser.command, { detached: true, stdio: 'pipe' });
+  await leave(helper.command, { stdio: 'ignore' });
+  const pids = await Promise.all([daemon, orphan, browser, helper].map((p) => p.untilStarted()));
+  const listAlive = () => pids.filter((pid) => readProcessKey(pid) !== '');
+
+  const hanging = createProgram(t);
+  const { id } = await client.submit('execSync', hanging.command, { stopTimeout: 100 });
+  await hanging.untilStarted();
+  await client.cancel(id);
+  await waitForEnd(id);
+
+  await waitFor('the end of the browser and the helper', () => listAlive().length <= 2);
+  t.same(listAlive(), pids.slice(0, 2));
+});
+
+t.test('threads load the modules of --import, unless such a module fails there', async (t) => {
+  const cases = [
+    { code: '', isPreloaded: true },
+    // A thread may not change the directory.
+    { code: 'process.chdir(".")', isPreloaded: false },
+  ];
+  for (const { code, isPreloaded } of cases) {
+    const node = [process.execPath, `--import=data:text/javascript,globalThis.preloaded=1;${code}`];
+    const worker = [CLI, 'worker', '--handlers', APP, '--threads', '1', '--data-dir', 'data'];
+    const { client, app } = await start(t, [...node, ...worker], /is registered/);
+
+    t.same(await client.run('describeThread'), { script: 'string', isPreloaded });
+    t.equal(app.getOutput().includes('isMainThread'), !isPreloaded);
+  }
 });

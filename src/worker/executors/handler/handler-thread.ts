@@ -13,8 +13,8 @@ import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
 import { registerTsxInThread } from './register-tsx.js';
-import { readOwnThreadId, THREAD_TAG } from './thread-programs.js';
-import type { CalledHook, HandlerThreadData, ThreadCommand, ThreadEvent } from './threads.js';
+import { ATTEMPT_TAG, readOwnThreadId } from './thread-programs.js';
+import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this thread. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
@@ -80,10 +80,7 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
 });
 
 async function serve(): Promise<void> {
-  const { module, tag } = workerData as HandlerThreadData;
-  // Each thread has its own copy of the environment.
-  process.env[THREAD_TAG] = tag;
-
+  const module = workerData as string;
   registerTsxInThread(module);
   const handlers = await loadHandlers(new URL(module));
   const executor = createHandlerExecutor({
@@ -129,6 +126,8 @@ function startAttempt(
   executor: Executor,
   command: Extract<ThreadCommand, { type: 'start' }>,
 ): void {
+  // Each thread has its own copy of the environment.
+  process.env[ATTEMPT_TAG] = command.tag;
   assignment = command.assignment;
   historyWatch = { length: 0 };
   const hooks: ExecutorHooks = {

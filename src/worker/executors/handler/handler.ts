@@ -154,8 +154,11 @@ export function createHandlerExecutor(options: {
   readonly handlers: Handlers;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** How long a handler without a timeout may block the main loop. */
-  readonly maxBlockMs: number;
+  /**
+   * How long a handler without a timeout may block the main loop. It is null if the handlers only
+   * forward their calls to another process, and so are never the cause of a block.
+   */
+  readonly maxBlockMs: number | null;
 }): Executor {
   checkHandlers(options.handlers);
   const handlers = new Map(
@@ -245,7 +248,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #batcher: Batcher;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #maxBlockMs: number;
+  readonly #maxBlockMs: number | null;
   /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
   #timeoutAt: number;
   #wasHandlerCalled = false;
@@ -659,13 +662,14 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   /** The longest time for which this handler could ever block the main loop. */
   get #blockLimitMs(): number {
+    if (this.#maxBlockMs === null) return 0;
     const { timeout, stopTimeout } = this.#assignment;
     return timeout === 0 ? this.#maxBlockMs : timeout + stopTimeout;
   }
 
   remainingBlockMs(blockedMs: number): number {
     const { timeout, stopTimeout } = this.#assignment;
-    if (timeout === 0) return this.#maxBlockMs - blockedMs;
+    if (timeout === 0) return (this.#maxBlockMs ?? Number.POSITIVE_INFINITY) - blockedMs;
     // Code outside the steps can block the event loop even while the timeout is paused.
     const isPaused = this.#timeoutAt === Number.POSITIVE_INFINITY;
     const untilTimeoutMs = isPaused ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs();

@@ -30,14 +30,8 @@ import {
   withOutput,
 } from '../executor.js';
 import type { HandlerInfo } from './describe.js';
+import { listNodeFlags } from './register-tsx.js';
 import { killPrograms, listChildren } from './thread-programs.js';
-
-export interface HandlerThreadData {
-  /** The URL of the module with the handlers. */
-  readonly module: string;
-  /** Marks the programs that the thread starts (thread-programs.ts). */
-  readonly tag: string;
-}
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =
@@ -45,6 +39,8 @@ export type ThreadCommand =
       readonly type: 'start';
       readonly assignment: Assignment;
       readonly resources: AttemptResources;
+      /** Marks the programs that the attempt starts (thread-programs.ts). */
+      readonly tag: string;
     }
   | { readonly type: 'stop'; readonly reason: StopReason; readonly isWorkerClosing: boolean }
   | { readonly type: 'historyGrown'; readonly length: number }
@@ -132,10 +128,29 @@ class ThreadPool implements HandlerThreads {
   #loadLimitMs: number | null = null;
   #reloadPause: Timer | null = null;
   #isClosed = false;
+  /** Whether the process has modules of `--import`, which new threads should load too. */
+  #loadsImports = listNodeFlags().includes('--import');
 
   constructor(options: ThreadOptions) {
     this.#options = options;
-    this.handlers = this.#addThread().handlers;
+    this.handlers = this.#loadFirstThread();
+  }
+
+  /** A module of `--import` may work only in the main thread, as when it opens a port. */
+  async #loadFirstThread(): Promise<HandlerInfo> {
+    const thread = this.#addThread();
+    try {
+      return await thread.handlers;
+    } catch (error) {
+      if (!this.#loadsImports || thread.crash === null || this.#isClosed) throw error;
+      this.#options.logger.log(
+        'warn',
+        'a module of --import seems to fail in a thread, so the threads skip all such modules: let that module check isMainThread',
+        { error: thread.crash },
+      );
+      this.#loadsImports = false;
+      return this.#addThread().handlers;
+    }
   }
 
   /** `Executor` requires this method, but attempts are started through their reservations. */
@@ -244,7 +259,7 @@ class ThreadPool implements HandlerThreads {
         ? null
         : clock.after(limitMs, () => thread.giveUp(`could not be loaded within ${limitMs} ms`));
 
-    const thread = new HandlerThread(module, logger, {
+    const thread = new HandlerThread(module, this.#loadsImports, logger, {
       onReady: () => {
         limit?.cancel();
         const neededMs = Math.ceil(clock.nowMs() - openedAt);
@@ -295,28 +310,30 @@ class HandlerThread {
   phase: 'loading' | 'ready' | 'ending' = 'loading';
   /** An attempt has this thread, from before its start until after its end. */
   isReserved = false;
+  /** Why the thread has died, if it could not report that itself, for example without memory. */
+  crash: string | null = null;
   readonly #thread: Thread;
   readonly #logger: Logger;
   readonly #listener: ThreadListener;
-  readonly #tag = randomString(systemRandom, 16);
+  /** Keeps the tags apart from those of another cluster's workers on this machine. */
+  readonly #tagPrefix = randomString(systemRandom, 16);
   /** The id by which Linux knows the thread. */
   #threadId: string | null = null;
   /** Whether the phase has ever been `ready`. A thread can also end while it is loading. */
   #hasLoaded = false;
   #attempt: ThreadAttempt | null = null;
-  /** Why the thread has died, if it could not report that itself, for example without memory. */
-  #crash: string | null = null;
   /** The first report that the thread cannot continue. */
   #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
   /** Kept apart from `#attempt`, because this hook is called after the attempt has ended. */
   #resume: ExecutorHooks['resume'];
 
-  constructor(module: URL, logger: Logger, listener: ThreadListener) {
+  constructor(module: URL, loadsImports: boolean, logger: Logger, listener: ThreadListener) {
     this.#logger = logger;
     this.#listener = listener;
     this.#thread = startThread('executors/handler/handler-thread.js', {
-      workerData: { module: module.href, tag: this.#tag } satisfies HandlerThreadData,
+      workerData: module.href,
       name: 'quorate-handlers',
+      loadsImports,
     });
 
     // Only the promise of the first thread is used.
@@ -324,7 +341,7 @@ class HandlerThread {
 
     this.#thread.on('message', (event: ThreadEvent) => this.#onEvent(event));
     this.#thread.on('error', (error) => {
-      this.#crash = `the handler's thread ended: ${error.message}`;
+      this.crash = `the handler's thread ended: ${error.message}`;
     });
     this.#thread.on('exit', (code) => this.#onExit(code));
   }
@@ -366,14 +383,14 @@ class HandlerThread {
   #onExit(code: number): void {
     const broken = this.#broken;
     const reason =
-      broken?.error ?? this.#crash ?? `the handler's thread ended with exit code ${code}`;
+      broken?.error ?? this.crash ?? `the handler's thread ended with exit code ${code}`;
     const wasUnneeded = this.phase === 'ending' && broken === null;
     this.phase = 'ending';
     this.#load.reject(new Error(reason));
 
     if (this.#attempt !== null) {
       // A thread that has run out of memory ends without a call of `end`.
-      killPrograms(this.#tag, []);
+      killPrograms(this.#getTag(this.#attempt), []);
       const causedExit = broken === null || broken.epoch === this.#attempt.assignment.epoch;
       this.#attempt.onThreadExit({ error: reason, errors: broken?.errors ?? [] }, causedExit);
       this.#attempt = null;
@@ -387,7 +404,8 @@ class HandlerThread {
   run(attempt: ThreadAttempt, resources: AttemptResources): void {
     this.#attempt = attempt;
     this.#resume = attempt.hooks.resume;
-    this.send({ type: 'start', assignment: attempt.assignment, resources });
+    const tag = this.#getTag(attempt);
+    this.send({ type: 'start', assignment: attempt.assignment, resources, tag });
 
     const history = attempt.hooks.openHistory?.();
     history?.watch((length) => {
@@ -412,7 +430,11 @@ class HandlerThread {
     const children = this.#threadId === null ? [] : listChildren('self', this.#threadId);
     void this.#thread.terminate();
     // A thread that is inside `execSync` cannot end before its program has ended.
-    if (this.#attempt !== null) killPrograms(this.#tag, children);
+    if (this.#attempt !== null) killPrograms(this.#getTag(this.#attempt), children);
+  }
+
+  #getTag({ assignment }: ThreadAttempt): string {
+    return `${this.#tagPrefix}-${assignment.epoch}`;
   }
 
   async #callHook({ request, hook, args }: Extract<ThreadEvent, { type: 'call' }>): Promise<void> {

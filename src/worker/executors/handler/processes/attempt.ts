@@ -37,7 +37,7 @@ export function createStart(call: ProcessCall, proxies: Handlers, clock: Clock):
     handlers: proxies,
     clock,
     logger: silentLogger,
-    maxBlockMs: Number.POSITIVE_INFINITY,
+    maxBlockMs: null,
   });
   return (assignment, hooks, resources) =>
     new ProcessAttempt(call, assignment, hooks, () =>

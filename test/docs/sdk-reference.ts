@@ -42,8 +42,13 @@ const ADMINISTRATION =
   /^(Applications|Backups|Ca|Channels|Cluster|Managers|Nodes|Secrets|Services|Tokens|Volumes)Api$/;
 const getFirstSentence = (text: string): string => text.replace(/(?<=\.) .*/, '');
 
-const hasEntry = (symbol: TsSymbol): boolean =>
-  isValue(symbol) || OPTIONS_NAME.test(symbol.name) || OTHER_ENTRIES.includes(symbol.name);
+/** The options of the preview's methods among them are left to the reader's editor too. */
+const ADMINISTRATION_OPTIONS = /^(Deployment|Exec|Rollout|VolumeTask)Options$/;
+
+function hasEntry(symbol: TsSymbol): boolean {
+  if (ADMINISTRATION_OPTIONS.test(symbol.name)) return false;
+  return isValue(symbol) || OPTIONS_NAME.test(symbol.name) || OTHER_ENTRIES.includes(symbol.name);
+}
 
 interface Module {
   /** Such as `client`. */

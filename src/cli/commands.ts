@@ -179,7 +179,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'secrets',
       preview: true,
-      summary: 'list, set, revert or delete the secrets of applications',
+      summary: 'list, set, revert or delete application secrets',
       load: () => import('./commands/secrets.js'),
     },
     {
@@ -293,6 +293,9 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
 export const COMMANDS: readonly CommandEntry[] = Object.values(GROUPS).flat();
 
 export const PREVIEW_MARK = '(preview)';
+export const formatSummary = ({ summary, preview }: CommandEntry): string =>
+  preview ? `${PREVIEW_MARK} ${summary}` : summary;
+
 export const HELP_GROUP = 'Learn more:';
 export const DESCRIPTION = 'A Raft-replicated, consistent cluster manager.';
 export const VERSION_HELP = 'print the version';
@@ -301,9 +304,10 @@ export const VERSION_HELP = 'print the version';
 export function overview(): string {
   const rows = (lines: readonly (readonly [string, string])[]): string =>
     lines.map(([term, text]) => `  ${term.padEnd(WIDTH)}  ${text}\n`).join('');
-  const toRow = ({ name, aliases, summary, preview }: CommandEntry): [string, string] => {
+  const toRow = (entry: CommandEntry): [string, string] => {
+    const { name, aliases } = entry;
     const term = aliases === undefined ? name : `${name}|${aliases[0]}`;
-    return [term, preview ? `${PREVIEW_MARK} ${summary}` : summary];
+    return [term, formatSummary(entry)];
   };
   const groups = Object.entries(GROUPS).map(
     ([title, commands]) => `${title}\n${rows(commands.map(toRow))}`,

@@ -6,6 +6,7 @@ import { guardOutput } from '../terminal/output.js';
 import {
   COMMANDS,
   DESCRIPTION,
+  formatSummary,
   GROUPS,
   HELP_GROUP,
   loadCommand,
@@ -36,13 +37,13 @@ export async function program(argv: readonly string[]): Promise<Command> {
   const beginsWithCommand = isCommandName(argv[0] ?? '');
   for (const [title, entries] of Object.entries(GROUPS)) {
     for (const entry of entries) {
-      const { name, aliases = [], summary } = entry;
+      const { name, aliases = [] } = entry;
       const isRequested = [name, ...aliases].some((word) => word === requested);
       if (beginsWithCommand && !isRequested) continue;
 
       const command = isRequested
         ? markPreview(await loadCommand(entry), entry.preview)
-        : new Command(name).description(summary);
+        : new Command(name).description(formatSummary(entry));
       top.addCommand(command.aliases(aliases).helpGroup(title));
     }
   }

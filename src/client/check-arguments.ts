@@ -45,9 +45,13 @@ export function limitArguments<Api>(
   }
 }
 
-/** `ids.map(call)` passes an index and the array after each id. */
+/**
+ * `ids.map(call)` passes an index and the array after each id, and `forEach` of a Set passes the id
+ * again and the Set. Arguments that were bound to the call come before the id.
+ */
 function omitMapArguments(args: unknown[]): unknown[] {
-  const [item, index, array] = args;
-  const isFromMap = args.length === 3 && typeof index === 'number' && Array.isArray(array);
-  return isFromMap ? [item] : args;
+  const [item, key, collection] = args.slice(-3);
+  const isFromArray = Array.isArray(collection) && collection[key as number] === item;
+  const isFromSet = collection instanceof Set && key === item;
+  return isFromArray || isFromSet ? args.slice(0, -2) : args;
 }

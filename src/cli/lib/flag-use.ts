@@ -74,17 +74,27 @@ export function refuseRepeats(command: Command): Command {
   return command;
 }
 
+const isFlag = (word: string): boolean => word.startsWith('--') || word === '-h';
+
 /**
  * In `cancel --reason $UNSET --dry-run`, commander would take `--dry-run` for the reason. So a value
- * that begins with `--` is accepted only in the form `--reason=--text`.
+ * that looks like a flag is accepted only in the form `--reason=--text`.
+ *
+ * Looking at the value is not enough. In `secrets set shop --from --json KEY`, the parent command
+ * takes `--json` away, and the value becomes `KEY`. Looking at `argv` is not enough either, because
+ * `argv` may end with the flags of a task's program.
  */
 export function refuseFlagsAsValues(command: Command, argv: readonly string[]): void {
   for (const option of command.options.filter(({ required: takesValue }) => takesValue)) {
+    const { long } = option;
     command.on(`option:${option.name()}`, (value: string) => {
-      const joined = `${option.long}=${value}`;
-      if (value.startsWith('--') && !argv.includes(joined))
+      const nextWords = argv.filter((_, index) => argv[index - 1] === long);
+      const isMeantAsValue =
+        argv.includes(`${long}=${value}`) || (nextWords.includes(value) && !isFlag(value));
+      const nextFlag = nextWords.find(isFlag);
+      if (nextFlag !== undefined && !isMeantAsValue)
         throw new UsageError(
-          `${option.long} needs a value, but is followed by ${value}. If that is the value, write ${joined}. Nothing was done`,
+          `${long} needs a value, but is followed by ${nextFlag}. If that is the value, write ${long}=${nextFlag}. Nothing was done`,
         );
     });
   }

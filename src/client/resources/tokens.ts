@@ -3,9 +3,10 @@ import type { ResponseOf } from '../../protocol/http.js';
 import type { CreatedToken, CreateTokenBody, TokenView } from '../../protocol/schemas/access.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
-import { type Caller, isRejectedRepeat } from '../caller.js';
-import { requireValues } from '../check-options.js';
+import { type Caller, checkFinite, isRejectedRepeat } from '../caller.js';
+import { requireFields, requireValues } from '../check-options.js';
 import type { List } from '../list.js';
+import { toQuery } from '../request.js';
 
 /** `client.tokens`: the credentials of people, programs and nodes. */
 export class TokensApi {
@@ -36,9 +37,13 @@ export class TokensApi {
    * undefined; nameConflict.
    */
   async create(request: CreateTokenBody): Promise<CreatedToken> {
+    requireFields('tokens.create', 'the request', request);
     requireValues('tokens.create', request, ['queues', 'labels']);
+    requireValues('tokens.create: labels', request.labels ?? {});
     const hasLifetime = request.ttl !== undefined || request.expiresAt !== undefined;
     if (!hasLifetime) requireValues('tokens.create', request, ['ttl', 'expiresAt']);
+    // An `expiresAt` of NaN, or an invalid Date, would be sent as null, which means never.
+    checkFinite(toQuery(request));
 
     // The secret must not come from the client's own source of randomness, which may be seeded.
     return this.#caller.request('createToken', {

@@ -173,6 +173,10 @@ export const METHODS: Readonly<Record<string, MethodRow>> = {
       [[{ ...READER, ttl: undefined }], /ttl is empty/],
       [[{ ...READER, expiresAt: undefined }], /expiresAt is empty/],
       [[{ name: 'ci', role: 'worker', labels: undefined }], /labels is empty/],
+      [[{ name: 'ci', role: 'worker', labels: { zone: undefined } }], /labels: zone is empty/],
+      [[{ ...READER, expiresAt: Number.NaN }], /expiresAt is NaN/],
+      [[{ ...READER, expiresAt: new Date('') }], /expiresAt is NaN/],
+      [[], NOT_FIELDS],
     ],
   },
   'tokens.revoke': { args: ['token'] },
@@ -216,6 +220,7 @@ export const COMMANDS: Readonly<Record<string, readonly Slip<string>[]>> = {
   cancel: [
     ['--state pending --reason --dry-run', /write --reason=--dry-run/],
     ['--state pending --reason --queue=other', NO_VALUE],
+    ['--state pending --reason -h', /write --reason=-h/],
     ['waiting --force false', SWITCH],
   ],
   retry: [
@@ -240,7 +245,10 @@ export const COMMANDS: Readonly<Record<string, readonly Slip<string>[]>> = {
   'services exec': [['--instance -- shop.web true', NO_VALUE]],
   'applications rollback': [['shop --to --detach', NO_VALUE]],
   'applications delete': lostFile('shop'),
-  'secrets set': [['shop --from --json', NO_VALUE]],
+  'secrets set': [
+    ['shop --from --json', NO_VALUE],
+    ['shop --from --json KEY', NO_VALUE],
+  ],
   'secrets revert': lostFile('shop KEY'),
   'secrets delete': lostFile('shop KEY'),
   'volumes move': lostFile('data w1'),
@@ -248,7 +256,10 @@ export const COMMANDS: Readonly<Record<string, readonly Slip<string>[]>> = {
   'volumes delete': lostFile('data'),
   'queues set': [['mail --concurrency 1 --group --json', NO_VALUE]],
   'queues reset': [['mail --group --json', NO_VALUE]],
-  'queues pause': [['mail --group --json', NO_VALUE]],
+  'queues pause': [
+    ['mail --group --json', NO_VALUE],
+    ['--group --request-timeout 5s acme mail', NO_VALUE],
+  ],
   'queues resume': [['held --after --group=acme', NO_VALUE]],
   'schedules add': [['other --every 1h --queue -- true', NO_VALUE]],
   'schedules delete': lostFile('shop.yearly'),

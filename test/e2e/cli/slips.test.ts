@@ -143,6 +143,9 @@ t.test('deliberate calls still work', async (t) => {
   await Promise.all(['a', 'b'].map(client.queues.pause.bind(client.queues)));
   t.same((await listPaused()).sort(), ['a', 'b', 'held'], 'map passes an index and the array');
   await Promise.all(['a', 'b', 'held'].map((...args) => call('queues.resume', args)));
+  const pauseGroup = client.queues.pauseGroup.bind(client.queues, 'mail');
+  await t.resolves(Promise.all(['acme'].map(pauseGroup)), 'map after a bound argument');
+  await t.resolves(call('queues.resume', ['a', 'a', new Set(['a'])]), 'forEach of a Set');
   await post('/v1/pause');
   t.same(await listPaused(), [null], 'a pause without a body');
   await post('/v1/resume');
@@ -162,9 +165,11 @@ t.test('deliberate calls still work', async (t) => {
   t.match(await cluster.cli('cancel', 'waiting', '--reason=--text'), { code: 0 });
   t.match(JSON.stringify(await client.getTask('waiting')), /--text/);
   t.match(await cluster.cli('run', '--quiet', 'true', '--reason', '--json'), { code: 0 });
+  const withProgramFlags = 'run --queue=a --group b -- true --queue --group --json';
+  t.match(await cluster.cli(...withProgramFlags.split(' ')), { code: 0 });
 
   t.match(await client.purgeTasks('1d'), { purged: 0 });
-  t.match(await client.purgeTasks(0, {}), { purged: 3 });
+  t.match(await client.purgeTasks(0, {}), { purged: 4 });
   await post('/v1/apply?prune=true', '{"name":"shop"}');
   t.same(await client.schedules.list(), [], 'the route still removes an application');
 });

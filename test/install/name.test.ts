@@ -130,3 +130,11 @@ t.test('no page, message or script downloads a package whose name is not ours', 
   const forUsers = files.filter((path) => !/^(docs\/internals|\.ci)\//.test(path));
   if (!MANIFEST.isPublished) t.same(find(MANIFEST.name, forUsers), []);
 });
+
+t.test('the systemd units keep their data where earlier releases have left it', async (t) => {
+  for (const role of ['agent', 'manager', 'worker']) {
+    const lines = read(`deploy/systemd/quorate-${role}.service`).split('\n');
+    t.ok(lines.includes(`Environment=QUORATE_DATA_DIR=%S/quorate/${role}`), role);
+    t.ok(lines.includes(`StateDirectory=quorate/${role}`), role);
+  }
+});

@@ -265,6 +265,7 @@ t.test('threads load the modules of --import, unless such a module fails there',
     { code: '', isPreloaded: true },
     // A thread may not change the directory.
     { code: 'process.chdir(".")', isPreloaded: false },
+    { code: 'process.getBuiltinModule("net").createServer().listen("socket")', isPreloaded: false },
   ];
   for (const { code, isPreloaded } of cases) {
     const node = [process.execPath, `--import=data:text/javascript,globalThis.preloaded=1;${code}`];

@@ -1,7 +1,7 @@
 /** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
 import { parentPort, workerData } from 'node:worker_threads';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { systemClock } from '../../../shared/clock.js';
+import { sleep, systemClock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { describeThrown } from '../describe-thrown.js';
 import type { OutputStream } from '../exec/launcher.js';
@@ -12,7 +12,7 @@ import { getCurrentOwner } from './code-owner.js';
 import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
-import { registerTsxInThread } from './register-tsx.js';
+import { listNodeFlags, registerTsxInThread } from './register-tsx.js';
 import { ATTEMPT_TAG, readOwnThreadId } from './thread-programs.js';
 import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
 
@@ -79,7 +79,18 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
   },
 });
 
+/**
+ * A module of `--import` learns that its port is taken only after it has looked up its host. That
+ * error must end this thread before the thread is ready, so that the pool can skip the module.
+ */
+async function untilPortsAreOpen(): Promise<void> {
+  do await sleep(systemClock, 1);
+  while (process.getActiveResourcesInfo().includes('GetAddrInfoReqWrap'));
+}
+
 async function serve(): Promise<void> {
+  if (listNodeFlags().includes('--import')) await untilPortsAreOpen();
+
   const module = workerData as string;
   registerTsxInThread(module);
   const handlers = await loadHandlers(new URL(module));

@@ -73,6 +73,8 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly undoneChildren?: readonly TaskId[];
   /** What the last retry has chosen for the aborted steps of the children. */
   readonly abortedSteps?: AbortedStepsChoice | null;
+  /** Only after `continueAsNew`: the `since` of the first history that has led to this one. */
+  readonly firstSince?: Revision;
   /** Missing until an irreversible step has begun. `done` means that such a step has succeeded. */
   readonly irreversible?: 'begun' | 'done';
   /**

@@ -83,7 +83,10 @@ export const RULES = {
   irreversibleSteps: 10,
   /** A task that is being undone takes no signal, and a submit with `ignore` does not join it. */
   undoingCountsAsEnded: 10,
-  /** A bulk retry leaves out a child with `allowFailure` if an ancestor has been undone. */
+  /**
+   * A bulk retry leaves out a child with `allowFailure` if an ancestor has been undone or has started
+   * afresh. The header of a history has `firstSince` for that.
+   */
   undoingCoversAllowedFailures: 10,
   /** A task can be undone although retention has removed one of its dependencies. */
   undoingWithoutDependencies: 10,

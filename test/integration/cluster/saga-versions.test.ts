@@ -1,4 +1,7 @@
 /** The rules for sagas that cluster version 10 has brought, each under both versions. */
+import { hasUntriedNode } from '../../../src/cluster/queries/avoid.js';
+import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
+import { Records } from '../../../src/cluster/salvage/records.js';
 import { taskId } from '../../../src/model/ids.js';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
@@ -32,6 +35,14 @@ const afterAllowedFailure = (cluster: RetryStory) =>
     .append('a', children('a', 'w', job(':0', ALLOWED)))
     .run('w:0')
     .end('w:0', 'failed');
+
+/** The undoing of `a` is outstanding, and its dependency has been deleted. */
+function afterLostDependency(cluster: RetryStory): RetryStory {
+  cluster.start('first').end('first', 'succeeded');
+  cluster.accepts(add(job('a', {}, 'first')));
+  cluster.run('a').append('a', UNDOABLE).end('a', 'failed').run('a').end('a', 'failed');
+  return cluster.accepts(deleteTask('first'));
+}
 
 /** `failFast` cancels the member `w:b`, of which `startedId` is running. Returns the rollback's state. */
 function stopHalfway(
@@ -92,14 +103,7 @@ const STORIES: Record<string, [(cluster: RetryStory) => unknown, unknown, unknow
     'retryRejected',
   ],
   'the retry of an undoing whose dependency is gone': [
-    (cluster) => {
-      cluster
-        .start('first')
-        .end('first', 'succeeded')
-        .accepts(add(job('a', {}, 'first')));
-      cluster.run('a').append('a', UNDOABLE).end('a', 'failed').run('a').end('a', 'failed');
-      return cluster.accepts(deleteTask('first')).apply(retry('a'))[0]?.code;
-    },
+    (cluster) => afterLostDependency(cluster).apply(retry('a'))[0]?.code,
     'dependencyNotFound',
     'ok',
   ],
@@ -145,9 +149,19 @@ t.test(
     t.same(cluster.accepts(submit('b')).place(), { b: 'other' });
     t.same(cluster.one(assign('a', 'other'), 'assigned').epochs, [0]);
     t.match(JSON.stringify(explain(cluster.state, cluster.task(taskId('a')))), /workerOutdated/);
+    t.notOk(hasUntriedNode(cluster.state, cluster.task('a')), 'no rejection may count on it');
 
     cluster.end('b', 'succeeded');
     register('0.13.0');
     t.same(cluster.place(), { a: 'other' });
   },
 );
+
+t.test('a salvage does not miss the dependency that an undoing has skipped', async (t) => {
+  const { leader } = afterLostDependency(new RetryStory()).accepts(retry('a'));
+  leader.write();
+  const records = new Records();
+  for (const [key, value] of leader.records) records.set(key, value);
+
+  t.same(reconcile(records, leader.state.revision), { losses: [], returned: [], findings: [] });
+});

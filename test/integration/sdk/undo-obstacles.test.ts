@@ -325,3 +325,25 @@ t.test('retention keeps every workflow around an outstanding element of an array
   await client.retry('flow:seats:0');
   t.same(await stateAfter('1m', 'flow:seats:0'), ['failed', 'done']);
 });
+
+for (const fresh of [false, true])
+  t.test(`an allowed failure from before continueAsNew is retried (fresh: ${fresh})`, async (t) => {
+    const { cluster, client, log, submit } = await startSaga(t);
+    let isDown = true;
+    const main = async (page: number | 'mail', { runChildren, continueAsNew }: HandlerContext) => {
+      if (page === 'mail') return isDown ? refuse() : log.push('mail');
+      if (page === 2) return isDown && refuse();
+      if (page === 0)
+        await runChildren('mails', [{ name: 'main', input: 'mail', allowFailure: true }]);
+      return continueAsNew(page + 1);
+    };
+    await submit(main, {}, 0);
+    await cluster.advance('1m');
+
+    isDown = false;
+    await client.retry('main', { fresh });
+    await cluster.advance('1m');
+    const { rejectedCount } = await client.retryTasks({ state: 'failed' });
+    await cluster.advance('1m');
+    t.same([log, rejectedCount], [['mail'], fresh ? 1 : 0], 'the mail is sent exactly once');
+  });

@@ -4,6 +4,7 @@
  */
 
 import type { HistoryHeader, HistoryTables } from '../../../model/stored-history.js';
+import { hasRule } from '../../../model/versions.js';
 import {
   changeHeader,
   headerOf,
@@ -44,6 +45,9 @@ export function continueAsNew(context: ApplyContext, task: TaskEntry, index: num
   append(context, task, { entry: { kind: 'note', name: '', payload }, at: context.state.nowMs });
   // The task has made progress, so its lost attempts so far no longer count against its limit.
   changeHeader(context, task, { lostBefore: task.status.lostAttempts });
+  // A bulk retry must be able to tell this history from that of a fresh start (given-up.ts).
+  if (hasRule(context.state, 'undoingCoversAllowedFailures'))
+    changeHeader(context, task, { firstSince: header.firstSince ?? header.since });
   // A later undoing must not make the task look as if none of its work had stayed.
   if (header.irreversible === 'done') changeHeader(context, task, { irreversible: 'done' });
   if (header.isCancelled) cancelHistory(context, task);

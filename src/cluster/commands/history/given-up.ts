@@ -82,8 +82,12 @@ function hasStoppedWaiting(reader: Reader, parent: Task, workflow: Task, retry: 
 
 /** Whether the parent is undone or being undone, or has started afresh, as it may after an undoing. */
 function hasDiscardedWork(parent: Task, workflow: Task): boolean {
-  if (hasNewHistory(parent, workflow)) return parent.status.retriedAt > workflow.submitted.at;
-  return hasUndoBegun(parent) || getUndoState(parent) === 'running';
+  if (!hasNewHistory(parent, workflow))
+    return hasUndoBegun(parent) || getUndoState(parent) === 'running';
+
+  const { history, retriedAt } = parent.status;
+  const hasOnlyContinued = (history?.firstSince ?? Infinity) <= workflow.submitted.revision;
+  return retriedAt > workflow.submitted.at && !hasOnlyContinued;
 }
 
 /** The reason for leaving a child out, followed by advice. `ancestorId` may be kept secret. */

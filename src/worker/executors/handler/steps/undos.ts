@@ -343,5 +343,5 @@ export class Undos {
 const toUpgradeError = ({ name }: Call): Error =>
   codedError(
     'invalidStep',
-    `step '${name}' was not begun, because the option irreversible needs a cluster whose upgrade to 0.13.0 is finished: run quorate upgrade finish, and retry the task`,
+    `step '${name}' was not begun, because the option irreversible needs a cluster whose upgrade to 0.13.0 is finished. The earlier steps have not been undone. Run quorate upgrade finish, after which you cannot go back to 0.12.0, and retry the task. To undo the task instead, cancel it`,
   );

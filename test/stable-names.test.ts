@@ -43,11 +43,20 @@ t.test('the stable names', async (t) => {
   checkFile(t, FILE, format([...promised, ...names]));
 
   for (const name of [
+    'python QuorateClient: run.wait_timeout',
+    'python QuorateClient: __init__.token',
+    'python quorate: batched.size',
+  ])
+    t.ok(current.has(name), `the parameter ${name} is promised`);
+
+  for (const name of [
     'type WorkerOptions: executors',
     'type QuorateClient: scanTasks',
     'type TaskView: evicted',
     'type TaskView: revocation',
     'type TaskView: canChange',
+    'type ScheduleView: canChange',
+    'type WorkflowView: canChange',
     'schema TaskView: rejections',
     'module worker: Executor',
     'module client: Clock',
@@ -57,6 +66,7 @@ t.test('the stable names', async (t) => {
     'command quorate run: --mount',
     'route POST /v1/nodes: registerNode',
     'codes of the API: storageLocked',
+    'python Context: __init__.attempt',
   ])
     t.notOk(current.has(name), `${name} is internal, or a preview`);
 });

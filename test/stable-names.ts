@@ -160,25 +160,40 @@ function listHttpNames(): Name[] {
   return names;
 }
 
-/** What the modules list in `__all__`, and the public members of those classes. */
+/** Users only receive instances of the other Python classes, so those constructors may change. */
+const CONSTRUCTED_BY_USERS = /Client$|^(Postpone|RetryAfter|Skip)Error$/;
+
+/** What the modules list in `__all__`, the public members of those classes, and all parameters. */
 function listPythonNames(): Name[] {
   const files = Object.entries(readPythonFiles());
-  const source = files.map(([, text]) => text).join('\n');
+  const source = files.map(([, text]) => text.replace(/""".*?"""/gs, '')).join('\n');
 
   return files.flatMap(([path, text]) => {
     const exported = findAll(/^__all__ = \[.*?\]/ms.exec(text)?.[0] ?? '', /"(\w+)"/g);
     const members = exported.flatMap((name) => {
       const body =
         new RegExp(`^class ${name}\\b.*\\n(?:(?: .*)?\\n)*`, 'm').exec(source)?.[0] ?? '';
-      const code = body.replace(/""".*?"""/gs, '');
-      return own(
-        `python ${name}`,
-        findAll(code, /^ {4}(?:async )?(?:def )?([a-z]\w*)(?=[(:]| =)/gm),
-      );
+      const methodName = CONSTRUCTED_BY_USERS.test(name) ? '[a-z]\\w*|__init__' : '[a-z]\\w*';
+      return own(`python ${name}`, [
+        ...findAll(body, /^ {4}(?:async )?(?:def )?([a-z]\w*)(?=[(:]| =)/gm),
+        ...listPythonParameters(body, ' {4}', methodName),
+      ]);
     });
-    return [
-      ...own(`python ${path.replace('/__init__.py', '').replaceAll('/', '.')}`, exported),
-      ...members,
-    ];
+    const parameters = exported.flatMap((name) => listPythonParameters(source, '', name));
+    const module = path.replace('/__init__.py', '').replaceAll('/', '.');
+    return [...own(`python ${module}`, [...exported, ...parameters]), ...members];
+  });
+}
+
+/**
+ * Returns names such as `run.wait_timeout`, because a caller can pass a parameter by its name.
+ * `indent` and `functionName` are patterns that select the functions.
+ */
+function listPythonParameters(code: string, indent: string, functionName: string): string[] {
+  const signature = new RegExp(`^${indent}(?:async )?def (${functionName})(\\(.*?):$`, 'gms');
+  return [...code.matchAll(signature)].flatMap(([, name, list = '']) => {
+    // The parameters before a slash have no name that a caller could use.
+    const named = list.replace(/^.*,\s*\/(?=[,)])/s, '');
+    return findAll(named, /[(,]\s*([a-z]\w*):/g).map((parameter) => `${name}.${parameter}`);
   });
 }

@@ -3,6 +3,7 @@ import { ID_PATTERN } from '../../model/ids.js';
 import { omitTimeOptions } from '../../model/model.js';
 import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule.js';
 import { RUN_OUTCOMES } from '../../model/schedule.js';
+import { INTERNAL } from '../../model/stability.js';
 import { Application, Closed } from './common.js';
 import { requestFields, viewFields } from './options.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
@@ -46,6 +47,7 @@ export const ScheduleViewSchema = Type.Object({
   timeZone: Type.Union([Type.String(), Type.Null()]),
   paused: Type.Boolean(),
   canChange: Type.Boolean({
+    ...INTERNAL,
     description: 'Whether the caller may change, pause and run the schedule',
   }),
   failing: Type.Boolean({

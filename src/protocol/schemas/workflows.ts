@@ -3,6 +3,7 @@
 import { type Static, Type } from 'typebox';
 import { FINISHED_STATES } from '../../model/model.js';
 import { PENDING_REASONS } from '../../model/queue.js';
+import { INTERNAL } from '../../model/stability.js';
 import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
 import { Closed, Id, Labels, Nullable } from './common.js';
 import { PAYLOAD_FIELDS } from './run.js';
@@ -98,6 +99,7 @@ export const WorkflowViewSchema = Type.Object({
   cancelRequested: Type.Boolean(),
   canChange: Type.Optional(
     Type.Boolean({
+      ...INTERNAL,
       description:
         'Whether the caller may cancel and retry the workflow. Only set when you get the workflow by its id',
     }),

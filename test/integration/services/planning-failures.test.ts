@@ -266,6 +266,16 @@ t.test('a replica that is still missing starts on the node that returns', async 
   t.equal(returnAndAssign(cluster), 'v1@n1 v1@n1');
 });
 
+t.test('an instance that waits for another node is not withdrawn', async (t) => {
+  const cluster = await serving([4], program('v1', GLOBAL));
+  cluster.lose('n1');
+  cluster.join('n2');
+  cluster.reconcileServices();
+
+  cluster.join('n1');
+  t.match(cluster.instances(), /pending/);
+});
+
 t.test('a node that registers again without having been lost withdraws nothing', async (t) => {
   const cluster = await serving([1], program('v1'));
   cluster.scale(2);

@@ -154,6 +154,15 @@ t.test('a leader with an isolated follower can be removed after a transfer', asy
   await t.resolves(remove());
 });
 
+t.test('an isolated follower does not prevent the removal of another follower', async (t) => {
+  const { sim, followers, cut } = await open(5);
+  const [isolated, ...others] = followers;
+  for (const other of others) cut(isolated, other);
+  await sim.elapse(5000);
+
+  t.equal(await sim.codeOf(sim.call(sim.leader, 'removeManager', named(others[0]))), 'ok');
+});
+
 t.test('an election needs a majority in which all managers reach each other', async (t) => {
   const voters = [2, 3, 4].map(serverId);
   const leader = serverId(1);

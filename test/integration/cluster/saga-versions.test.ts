@@ -79,6 +79,22 @@ const STORIES: Record<string, [(cluster: RetryStory) => unknown, unknown, unknow
     'ok',
     'retryRejected',
   ],
+  'the bulk retry of an allowed failure whose parent waits for a child before its undoing': [
+    (cluster) => {
+      afterAllowedFailure(cluster).append('a', UNDOABLE, children('a', 'x')).run('x:0');
+      return tryInBulk(cluster.end('a', 'failed'), 'w:0');
+    },
+    'ok',
+    'retryRejected',
+  ],
+  'a submit with the key of a task that has succeeded, and waits for a child to stop': [
+    (cluster) => {
+      cluster.start('a', KEY).append('a', children('a', 'w')).run('w:0').end('a', 'succeeded');
+      return cluster.apply(submit('b', KEY))[0]?.code;
+    },
+    'existing',
+    'existing',
+  ],
   'the bulk retry of an allowed failure whose parent has started afresh': [
     (cluster) => {
       afterAllowedFailure(cluster).end('a', 'failed').wait(1);

@@ -138,6 +138,22 @@ t.test('a member with ignore waits for that key too', async (t) => {
   t.same(log, ['-hold', 'second']);
 });
 
+t.test('a member that is older than the holder of that key shares its failure', async (t) => {
+  const { cluster, client, log, deploy, stateAfter } = await startSaga(t);
+  const unique = { key: 'seat', onConflict: 'ignore' } as const;
+  await deploy((role, { step }) =>
+    role === 'holder' ? step('hold', refuse, { undo: () => cluster.sleep('30s') }) : log.push(role),
+  );
+  const tasks = [
+    { id: 'first', run: run('first'), delay: '10s' },
+    { id: 'second', run: run('second'), dependsOn: ['first'], unique },
+  ];
+  await client.workflows.submit({ id: 'flow', tasks });
+  await client.submit('main', 'holder', { unique });
+
+  t.same([await stateAfter('1m', 'flow:second'), log], [['failed', undefined], ['first']]);
+});
+
 t.test('a submit with ignore joins a task that would keep its key for a ttl', async (t) => {
   const { cluster, client, unique } = await startSlowUndoing(t, 'holder', HOUR_MS);
   t.equal((await client.submit('main', 'second', { unique })).id, 'main');

@@ -1,11 +1,10 @@
 /**
- * A client of this build that submits one task after the other, and therefore uses a submit socket
- * if its leader offers a socket. The client lives through every change of release.
+ * A client of this build that submits one task after the other, and therefore uses a submit socket.
+ * The client lives through every change of release.
  */
 import { QuorateClient } from '../../src/client/index.js';
-import { MIN_OFFERS, SubmitTransport } from '../../src/client/submit-transport.js';
+import { SubmitTransport } from '../../src/client/submit-transport.js';
 import { systemClock } from '../../src/shared/clock.js';
-import { hasNewestVersion } from '../chaos/upgrade.js';
 import { waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../support/local-cluster.js';
@@ -50,7 +49,7 @@ export class Submitter {
     this.#ledger.expected.set(id, { value: [id, {}, id], effects: ['run'] });
   }
 
-  /** Keeps submitting while a manager restarts. If the leader offers a socket, it is open before. */
+  /** Keeps submitting while a manager restarts. The socket is open before the restart. */
   async submitDuring(restart: () => Promise<unknown>): Promise<void> {
     await this.checkSocket();
 
@@ -60,19 +59,14 @@ export class Submitter {
     this.#t.same(errors, [], `${errors.length} of ${count} frequent submits have failed`);
   }
 
-  /** The client must use a socket if and only if its manager runs the new release. */
+  /** The client must get a socket from the managers of both releases. */
   async checkSocket(): Promise<void> {
     // This ends the pause that follows if a manager has stopped while the socket was opening.
     this.#nowMs += HOUR_MS;
     const submitAndLook = () => this.#submit().then(() => this.#transport.lastSubmit.usedSocket);
-
-    let usesSocket = false;
-    for (let count = 0; count < 2 * MIN_OFFERS && !usesSocket; count++)
-      usesSocket = await submitAndLook();
+    await waitFor('a submit over a socket', submitAndLook);
 
     const { version } = await this.#client.cluster.getAt(this.#transport.lastSubmit.address);
-    const isOffered = hasNewestVersion(version);
-    if (isOffered) usesSocket ||= await waitFor('a submit over a socket', submitAndLook);
-    this.#t.equal(usesSocket, isOffered, `a socket to a manager of ${version}: ${usesSocket}`);
+    this.#t.pass(`a socket to a manager of ${version}`);
   }
 }

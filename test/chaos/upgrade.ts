@@ -4,7 +4,6 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
-import { VERSIONS } from '../../src/model/versions.js';
 import { waitFor } from '../e2e/cluster.js';
 import { fetchWith } from '../e2e/http.js';
 import { packageRoot } from '../support/package-root.js';
@@ -193,46 +192,30 @@ const NEW_FIELD: Feature = {
   body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
 };
 
-/** For each earlier minor release, a feature that the cluster version of that release lacks. */
-const FEATURES_AFTER: { readonly [minor: string]: Feature } = {
-  '0.10': {
-    name: 'the pause of a group',
-    path: '/v1/queues/trial/groups/pause',
-    body: { group: 'tenant' },
-  },
-};
-
-/** Turns 0.10.1 into 0.10. A patch release never has a cluster version of its own. */
+/** Turns 0.12.1 into 0.12. A patch release never has a cluster version of its own. */
 const toMinor = (release: string): string => release.split('.').slice(0, 2).join('.');
 
-/** Whether a release has the newest cluster version of this build. */
-export const hasNewestVersion = (release: string): boolean =>
-  toMinor(release) === toMinor(VERSIONS.releases.at(-1) ?? '');
-
-function findFeatureAfter({ release }: Build): Feature | null {
-  if (hasNewestVersion(release)) return null;
-  const feature = FEATURES_AFTER[toMinor(release)];
-  if (feature === undefined)
-    throw new Error(`add a feature that ${release} lacks to FEATURES_AFTER in ${import.meta.url}`);
-  return feature;
-}
-
 /** The feature is accepted only once the upgrade is finished, and the older build only before. */
-const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void): Phase => {
+const finishing = (fleet: Fleet, feature: Feature | null, tell: (line: string) => void): Phase => {
   return async (stage) => {
     const { cluster } = stage;
-    const submit = async (): Promise<string> => {
+    const submit = async ({ path, body }: Feature): Promise<string> => {
       const address = cluster.addressOf(await stage.leaderAmong(MANAGERS));
-      const response = await fetchWith(cluster.credentials, `${address}${feature.path}`, {
+      const response = await fetchWith(cluster.credentials, `${address}${path}`, {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
-        body: JSON.stringify(feature.body),
+        body: JSON.stringify(body),
       });
       const output = (await response.json()) as { readonly code?: string };
       return output.code ?? 'taken';
     };
 
-    expect(`${feature.name} before the upgrade is finished`, await submit(), 'upgradeUnfinished');
+    if (feature !== null)
+      expect(
+        `${feature.name} before the upgrade is finished`,
+        await submit(feature),
+        'upgradeUnfinished',
+      );
     const status = await quorate(fleet.after, cluster, ['status']);
     expect(
       'the output of status',
@@ -243,9 +226,14 @@ const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void)
 
     const finished = await quorate(fleet.after, cluster, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
-    await waitFor(`${feature.name} to be accepted`, async () => (await submit()) === 'taken');
+    if (feature !== null) {
+      await waitFor(
+        `${feature.name} to be accepted`,
+        async () => (await submit(feature)) === 'taken',
+      );
+      tell(`${feature.name}: rejected before the upgrade was finished, and accepted after it`);
+    }
     await fleet.everybodyWorks(stage);
-    tell(`${feature.name}: rejected before the upgrade was finished, and accepted after it`);
 
     const child = cluster.managers.get(3);
     if (child === undefined) throw new Error('manager 3 is not running');
@@ -276,19 +264,20 @@ export function runUpgrade(
   before: Build,
   after: Build,
   options: {
-    /** null if both builds have the same cluster version. */
+    /** null if the newer build has no request that needs its cluster version. */
     readonly feature: Feature | null;
     readonly seed: number;
     readonly tell: (line: string) => void;
   },
 ): Promise<HistoryRun> {
   const fleet = new Fleet(before, after, options.tell);
+  const hasNewVersion = toMinor(before.release) !== toMinor(after.release);
   return runHistory({
     plan: {
       phases: [
         startWorkers,
         ...rolling(fleet),
-        ...(options.feature ? [finishing(fleet, options.feature, options.tell)] : []),
+        ...(hasNewVersion ? [finishing(fleet, options.feature, options.tell)] : []),
       ],
     },
     seed: options.seed,
@@ -311,7 +300,7 @@ async function main(): Promise<number> {
   const next = makeNextBuild();
   const base = values.base === undefined ? null : buildIn('base', resolve(values.base));
   const pairs: readonly (readonly [Build, Build, Feature | null])[] = [
-    ...(base === null ? [] : [[base, own, findFeatureAfter(base)] as const]),
+    ...(base === null ? [] : [[base, own, null] as const]),
     [own, buildIn('the next build', next), NEW_FIELD],
   ];
 

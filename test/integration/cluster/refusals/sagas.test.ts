@@ -19,8 +19,10 @@ import {
   type Options,
   retry,
   Story,
+  setQueue,
   times,
   verdict,
+  withLinks,
   workflow,
 } from '../../../unit/cluster/refusals/story.js';
 
@@ -178,6 +180,37 @@ t.test('a task that is being undone accepts a retry, but not once it is undone',
 
   cluster.run('a').append('a', { kind: 'undone', name: '' }).end('a', 'cancelled');
   cluster.refuses(RETRY, { code: 'retryRejected', reason: /it has been undone/ });
+});
+
+t.test('a task that is being undone takes no signal', async () => {
+  const cluster = start().append('a', UNDOABLE, HOLD).end('a', 'failed');
+
+  const signal = { type: 'signal', taskId: A, name: 'paid', payload: '1' } as const;
+  cluster.refuses(signal, { code: 'taskFinished', state: 'failed' });
+});
+
+t.test('a task is not retried once the steps after its irreversible step are undone', async () => {
+  const cluster = start().append('a', { kind: 'irreversible', name: 'ship' });
+  cluster
+    .append('a', { kind: 'irreversibleDone', name: 'ship' }, UNDOABLE, HOLD)
+    .end('a', 'failed');
+  cluster.run('a').append('a', { kind: 'undone', name: '' }).end('a', 'failed');
+
+  cluster.refuses(RETRY, { code: 'retryRejected', reason: /after its irreversible step/ });
+});
+
+t.test('an undoing needs no dependency, but must not go behind its own dependent', async () => {
+  const cluster = new Story().accepts(setQueue('work', { ordered: true }));
+  cluster.start('first').end('first', 'succeeded');
+  cluster.accepts(add(job('a', { group: 'g' }, 'first'))).run('a');
+  cluster.append('a', UNDOABLE, HOLD).accepts(cancel('a')).end('a', 'cancelled');
+  cluster.run('a').end('a', 'cancelled').accepts(deleteTask('first'));
+
+  const dependsOn = [{ id: A, on: 'finished' }] as const;
+  cluster.accepts(add(withLinks(job('b', { group: 'g' }), { dependsOn })));
+  cluster.refuses(RETRY, { code: 'retryRejected', reason: /runs in order.* depend on a/ });
+
+  cluster.accepts(cancel('b')).accepts(RETRY);
 });
 
 /** Lets a task fail after a step with an `undo`, with an error that undoes nothing by itself. */

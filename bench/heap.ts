@@ -8,7 +8,7 @@ import { resolve } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { parsePackKey } from '../src/cluster/codec/records.js';
-import type { SpecRequest } from '../src/cluster/commands/spec.js';
+import type { SpecRequest } from '../src/cluster/commands/tasks/spec.js';
 import type { Command } from '../src/model/command.js';
 import { revision, taskId } from '../src/model/ids.js';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.js';
@@ -97,14 +97,14 @@ async function loadBuild(root: string) {
     import(pathToFileURL(resolve(root, 'dist/src/cluster', path)).href);
   return {
     ...(await load('commands/apply.js')),
-    ...(await load('commands/spec.js')),
+    ...(await load('commands/tasks/spec.js')),
     ...(await load('commands/command-batch.js')),
     ...(await load('state/state.js')),
     ...(await load('state/dirty-set.js')),
     ...(await load('state/restore.js')),
     ...(await load('state/usage.js')),
   } as typeof import('../src/cluster/commands/apply.js') &
-    typeof import('../src/cluster/commands/spec.js') &
+    typeof import('../src/cluster/commands/tasks/spec.js') &
     typeof import('../src/cluster/commands/command-batch.js') &
     typeof import('../src/cluster/state/state.js') &
     typeof import('../src/cluster/state/dirty-set.js') &

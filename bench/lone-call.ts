@@ -19,7 +19,7 @@ const WARM_ROUNDS = 2;
 const INPUT = { id: 1, title: 'A plain item of an order', price: 1999, inStock: true };
 
 interface Modules {
-  'client/local-transport': typeof import('../src/client/local-transport.js');
+  'client/transport/local': typeof import('../src/client/transport/local.js');
   'client/quorate-client': typeof import('../src/client/quorate-client.js');
   'testing/memory-connection': typeof import('../src/testing/memory-connection.js');
   'testing/memory-manager': typeof import('../src/testing/memory-manager.js');
@@ -30,7 +30,7 @@ interface Modules {
 async function startCluster(build: string): Promise<() => Promise<unknown>> {
   const load = <Name extends keyof Modules>(name: Name): Promise<Modules[Name]> =>
     import(pathToFileURL(join(build, 'dist/src', `${name}.js`)).href);
-  const { LocalTransport } = await load('client/local-transport');
+  const { LocalTransport } = await load('client/transport/local');
   const { QuorateClient } = await load('client/quorate-client');
   const { connectInMemory } = await load('testing/memory-connection');
   const { ADDRESS, startMemoryManager } = await load('testing/memory-manager');

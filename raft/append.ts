@@ -5,9 +5,9 @@
 
 import { encodeConfiguration } from './codec.js';
 import type { Configuration, Entry, EntryKind } from './entry.js';
-import { recordConfiguration } from './history.js';
 import { plus } from './ids.js';
 import { entryCost } from './log.js';
+import { recordConfiguration } from './membership-history.js';
 import { addPeers } from './peers.js';
 import { settleLeaderReads } from './reads.js';
 import type { Leader, RaftState } from './state.js';

@@ -8,10 +8,10 @@
  */
 
 import type { StepResult } from './event.js';
-import { mayCampaign } from './history.js';
 import { NO_INDEX, NO_SERVER, nextTerm, type ServerId } from './ids.js';
 import { takeLeadership } from './leader.js';
 import { isElectionLost, isQuorum, isVoter, members } from './membership.js';
+import { mayCampaign } from './membership-history.js';
 import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { NO_FETCH } from './progress.js';

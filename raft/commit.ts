@@ -7,7 +7,6 @@
  * rules R1 to R6 are in README.md.
  */
 
-import { advanceChange } from './change.js';
 import type { Effects } from './effects.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
@@ -15,6 +14,7 @@ import { type LogIndex, minIndex, NO_INDEX, plus, type ServerId } from './ids.js
 import { invariant } from './invariant.js';
 import { entryCost } from './log.js';
 import { reachedByQuorum } from './membership.js';
+import { advanceChange } from './membership-change.js';
 import { ignored, OK } from './outcome.js';
 import { NO_FETCH } from './progress.js';
 import { endRepairIfComplete } from './repair.js';

@@ -11,13 +11,6 @@ import { followCommit } from './commit.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
 import {
-  configurationAt,
-  rebaseConfigurations,
-  recordConfiguration,
-  truncateConfigurations,
-  validateConfigurationEntry,
-} from './history.js';
-import {
   type LogIndex,
   maxIndex,
   minIndex,
@@ -30,6 +23,13 @@ import {
 } from './ids.js';
 import { areConsecutive } from './log.js';
 import { sameConfiguration, validateConfiguration } from './membership.js';
+import {
+  configurationAt,
+  rebaseConfigurations,
+  recordConfiguration,
+  truncateConfigurations,
+  validateConfigurationEntry,
+} from './membership-history.js';
 import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { NO_FETCH } from './progress.js';

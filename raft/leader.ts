@@ -14,7 +14,6 @@
  */
 
 import { appendAsLeader, hasTooMuchUncommitted, trackProposed } from './append.js';
-import { advanceCatchUpRounds, advanceChange } from './change.js';
 import { advanceLeaderCommit } from './commit.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
@@ -31,6 +30,7 @@ import {
 } from './ids.js';
 import { areConsecutive, entryCost, NO_DATA } from './log.js';
 import { isQuorum, isVoter, reachedByQuorum } from './membership.js';
+import { advanceCatchUpRounds, advanceChange } from './membership-change.js';
 import { type AppendResponse, type HeartbeatResponse, NO_ROUND, type TailLost } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
 import {

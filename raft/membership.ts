@@ -1,7 +1,7 @@
 /*
  * This file defines the quorums of a configuration, validates configurations, and computes the
  * steps of a membership change (paper section 6). In a joint configuration, a quorum needs both a
- * majority of `voters` and a majority of `outgoing`. change.ts carries out the steps.
+ * majority of `voters` and a majority of `outgoing`. membership-change.ts carries out the steps.
  *
  * A change *waits* while its new voters catch up with the log as learners. Meanwhile, the field
  * `next` holds the membership that the change will lead to.

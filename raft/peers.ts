@@ -5,9 +5,9 @@
  */
 
 import type { IndexedConfiguration } from './entry.js';
-import { newestConfiguration } from './history.js';
 import { type LogIndex, NO_INDEX } from './ids.js';
 import { members } from './membership.js';
+import { newestConfiguration } from './membership-history.js';
 import { createProgress, type FollowerProgress, NOT_MEASURED } from './progress.js';
 import type { Leader, RaftState } from './state.js';
 

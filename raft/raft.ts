@@ -13,7 +13,6 @@ import {
   onTimeoutNow,
   onVoteResponse,
 } from './candidate.js';
-import { changeMembership } from './change.js';
 import { advanceLeaderCommit, deliverCommitted, onApplied, onApplyFetched } from './commit.js';
 import type { Effects } from './effects.js';
 import type { Configuration, Entry, SnapshotMeta } from './entry.js';
@@ -26,7 +25,6 @@ import {
   onReceiving,
 } from './follower.js';
 import { getLastContact } from './heartbeat.js';
-import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
 import {
   type LogIndex,
   minIndex,
@@ -51,6 +49,8 @@ import {
   replicateAll,
 } from './leader.js';
 import { reachedByQuorum } from './membership.js';
+import { changeMembership } from './membership-change.js';
+import { configurationAt, mayCampaign, rebaseConfigurations } from './membership-history.js';
 import type { Message } from './message.js';
 import { HALTED, ignored, OK } from './outcome.js';
 import { NO_FETCH } from './progress.js';
@@ -66,11 +66,11 @@ import {
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
 import { onRepairRequest, onRepairResponse } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
-import { validateMessage } from './shape.js';
 import { createState } from './start.js';
 import { findPeer, getLeader, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 import { getStatus } from './status.js';
 import { advanceTransfer, expireTransfer, onTransferLeadership } from './transfer.js';
+import { validateMessage } from './validate.js';
 import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
 import { hardStateDurable, issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
 

@@ -1,14 +1,14 @@
 /*
  * This file lets a removed server learn of its removal. Usually the leader sends the server the
- * committed configuration that excludes it (change.ts). If the server misses that configuration, it
- * will never hear from a leader again. So after each election timeout, the server asks all members
- * that it knows, until a member responds with `removed`.
+ * committed configuration that excludes it (membership-change.ts). If the server misses that
+ * configuration, it will never hear from a leader again. So after each election timeout, the server
+ * asks all members that it knows, until a member responds with `removed`.
  */
 
 import type { StepResult } from './event.js';
-import { isExcluded, newestConfiguration } from './history.js';
 import { NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
 import { members } from './membership.js';
+import { isExcluded, newestConfiguration } from './membership-history.js';
 import type { MembershipRequest, RemovalNotice } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { becomeFollower } from './roles.js';

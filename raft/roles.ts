@@ -6,7 +6,6 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { mayCampaign } from './history.js';
 import {
   type LogIndex,
   minIndex,
@@ -18,6 +17,7 @@ import {
 } from './ids.js';
 import { invariant } from './invariant.js';
 import { entryCost } from './log.js';
+import { mayCampaign } from './membership-history.js';
 import { addPeers } from './peers.js';
 import { endReads } from './reads.js';
 import {
@@ -110,7 +110,8 @@ export function becomeLeader(state: RaftState): Leader {
     uncommittedBytes,
     round: 0,
     heartbeatAt: state.tick,
-    // The previous leader may have left a membership change unfinished. change.ts will find out.
+    // The previous leader may have left a membership change unfinished. membership-change.ts will
+    // find out.
     changing: true,
     reads: [],
     transferTo: NO_SERVER,

@@ -5,14 +5,13 @@
 
 import { decodeConfiguration } from './codec.js';
 import type { IndexedConfiguration } from './entry.js';
-import { recordConfiguration, validateConfigurationEntry } from './history.js';
 import { type LogIndex, maxIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
 import { RaftLog } from './log.js';
 import { members, validateConfiguration } from './membership.js';
+import { recordConfiguration, validateConfigurationEntry } from './membership-history.js';
 import { NO_FETCH } from './progress.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
 import { endRepairIfComplete } from './repair.js';
-import { validateInitShape } from './shape.js';
 import {
   CONTEXT_SPACING,
   fetch,
@@ -20,6 +19,7 @@ import {
   randomBits,
   randomElectionTimeout,
 } from './state.js';
+import { validateInitShape } from './validate.js';
 import { createWriteQueue } from './write-queue.js';
 
 /**

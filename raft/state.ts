@@ -92,7 +92,7 @@ export interface Leader {
   round: number;
   /** The tick of the last periodic round. */
   heartbeatAt: number;
-  /** Whether a membership change is in progress (change.ts). */
+  /** Whether a membership change is in progress (membership-change.ts). */
   changing: boolean;
   readonly reads: LeaderRead[];
   /** The target of a leadership transfer until the tick `transferDeadline`, or NO_SERVER. */

@@ -1,5 +1,5 @@
-import { newestConfiguration } from './history.js';
 import { plus } from './ids.js';
+import { newestConfiguration } from './membership-history.js';
 import type { RaftStatus } from './raft-types.js';
 import { repairUntil } from './repair.js';
 import { getLeader, type RaftState } from './state.js';

@@ -2,7 +2,7 @@
  * Implements the storage port (storage.ts) on a key-value device (device.ts). A write takes these
  * steps:
  *
- * 1. plan.ts checks the batch, and works out which records change.
+ * 1. plan-write.ts checks the batch, and works out which records change.
  * 2. The log entries, the state changes and a new *head* go into one synced batch. The head is the
  *    record that says where the log and the state stand (head.ts).
  * 3. In parallel, the batch's *position* goes into a separate file, as a synced *slot* or an
@@ -20,7 +20,7 @@ import { type Deferral, type Device, type DeviceBatch, toRange } from './device.
 import { decodeHead, type Head, serializeHead } from './head.js';
 import { describeKey, generationEnd, HEAD_KEY, logKey, parseStateKey, stateKey } from './keys.js';
 import { Overlay } from './overlay.js';
-import { assert, planWrite, type WritePlan } from './plan.js';
+import { assert, planWrite, type WritePlan } from './plan-write.js';
 import {
   encodePosition,
   noteSuffices,
@@ -40,7 +40,7 @@ import {
 } from './record.js';
 import { type EngineOptions, type OpenResult, openDevice } from './recover.js';
 import { ChunkReader, ChunkSource } from './snapshots.js';
-import { Stage } from './stage.js';
+import { Stage } from './stage-snapshot.js';
 import {
   type KeyRange,
   type LocalSnapshot,

@@ -4,7 +4,7 @@ import { formatChecksummed, readChecksummed, writeChecksummed } from './checksum
 import { PEERS, START } from './directory.js';
 import { beginReplacement, getNextPath } from './files.js';
 
-/** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
+/** One boot of a disk, with the history that led to it (src/manager/peers/copied-disks.ts). */
 export interface BootRecord {
   readonly number: number;
   /** A random value, so that two copies of a disk never produce the same boot record. */

@@ -1,8 +1,8 @@
 import type { Configuration } from '../raft/entry.js';
 import { type LogIndex, serverId } from '../raft/ids.js';
 import { plainConfiguration } from '../raft/membership.js';
-import { encodeAddressBook, type ManagerEntry } from '../src/manager/members/address-book.js';
-import { Members } from '../src/manager/members/members.js';
+import { encodeAddressBook, type ManagerEntry } from '../src/manager/membership/address-book.js';
+import { Members } from '../src/manager/membership/known-managers.js';
 import {
   DEFAULT_LIMITS,
   DEFAULT_TIMING,

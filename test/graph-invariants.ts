@@ -1,7 +1,7 @@
-import { getEdgeState, isOpenEdge } from '../src/cluster/state/graph-node.js';
 import { elementBytes } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
-import { invariant } from '../src/model/invariant.js';
+import { getEdgeState, isOpenEdge } from '../src/cluster/state/workflows/graph-node.js';
+import { invariant } from '../src/model/util/invariant.js';
 import { workflowSize } from '../src/model/workflow.js';
 
 const EDGE_STATES = ['broken', 'stale', 'skipped', 'fired', 'aborted', 'interrupted'] as const;

@@ -5,15 +5,10 @@ import {
   PAYLOAD_RANGE,
   payloadKey,
 } from '../src/cluster/codec/records.js';
-import { listOpenChildren } from '../src/cluster/queries/history.js';
-import { nextDeadline } from '../src/cluster/state/deadlines.js';
-import { sumOutcomes } from '../src/cluster/state/finished.js';
-import { addDevices } from '../src/cluster/state/fit.js';
-import type { DroppedHistory } from '../src/cluster/state/history/histories.js';
-import { indexedPairs } from '../src/cluster/state/labels.js';
-import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
-import { payloadsOf } from '../src/cluster/state/payloads.js';
-import { dueAt, sameRequirements } from '../src/cluster/state/queue.js';
+import { listOpenChildren } from '../src/cluster/queries/steps/history.js';
+import { indexedPairs } from '../src/cluster/state/nodes/label-index.js';
+import { addDevices } from '../src/cluster/state/nodes/placement.js';
+import { dueAt, sameRequirements } from '../src/cluster/state/queues/waiting-tasks.js';
 import {
   diskBytes,
   droppableBytes,
@@ -26,16 +21,21 @@ import {
   waitBytes,
 } from '../src/cluster/state/sizes.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../src/cluster/state/state.js';
-import { hasTexts } from '../src/cluster/state/texts.js';
-import { scopedKey } from '../src/cluster/state/unique-keys.js';
-import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../src/model/attempts.js';
-import { invariant } from '../src/model/invariant.js';
-import { isBeforeRollout } from '../src/model/kind.js';
-import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../src/model/model.js';
-import { addToSum, groupBy } from '../src/model/multimap.js';
+import type { DroppedHistory } from '../src/cluster/state/steps/histories.js';
+import { nextDeadline } from '../src/cluster/state/tasks/deadlines.js';
+import { sumOutcomes } from '../src/cluster/state/tasks/finished.js';
+import { hasTexts } from '../src/cluster/state/tasks/inputs-on-disk.js';
+import { headBytes, type PackSummary } from '../src/cluster/state/tasks/pack-header.js';
+import { payloadsOf } from '../src/cluster/state/tasks/payloads.js';
+import { scopedKey } from '../src/cluster/state/tasks/unique-keys.js';
 import { queueOf } from '../src/model/queue.js';
 import { getWaitingRun, isDeferred } from '../src/model/schedule.js';
-import { hasUndoBegun } from '../src/model/undo.js';
+import { hasUndoBegun } from '../src/model/steps/undo.js';
+import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../src/model/task.js';
+import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../src/model/tasks/attempts.js';
+import { isBeforeRollout } from '../src/model/tasks/kind.js';
+import { invariant } from '../src/model/util/invariant.js';
+import { addToSum, groupBy } from '../src/model/util/multimap.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
 import { checkNamedQueues } from './queue-invariants.js';

@@ -2,8 +2,8 @@ import { holdsTask } from '../src/cluster/codec/records.js';
 import { ALL_TASKS } from '../src/cluster/state/queues/paused.js';
 import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
-import { invariant } from '../src/model/invariant.js';
 import { QUEUE_SETTINGS, queueOf } from '../src/model/queue.js';
+import { invariant } from '../src/model/util/invariant.js';
 
 /** Checks that each task is what its kind says, and that only jobs count as jobs. */
 export function checkKinds(state: ClusterState): void {

@@ -1,4 +1,4 @@
-import { anyPlaceable } from '../src/cluster/state/queue.js';
+import { anyPlaceable } from '../src/cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import type { NodeId } from '../src/model/ids.js';
 import type { ClusterTime } from '../src/model/time.js';

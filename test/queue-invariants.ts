@@ -1,9 +1,9 @@
-import { getNodeReason } from '../src/cluster/queries/avoid.js';
-import { queueView } from '../src/cluster/queries/queues.js';
+import { getNodeReason } from '../src/cluster/queries/nodes/avoidance.js';
+import { queueView } from '../src/cluster/queries/queues/queues.js';
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
-import { delayReason, dueSinceMs } from '../src/cluster/state/queue.js';
 import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
 import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
+import { delayReason, dueSinceMs } from '../src/cluster/state/queues/waiting-tasks.js';
 import {
   bucketBytes,
   classBytes,
@@ -13,12 +13,12 @@ import {
   QUEUE_BYTES,
 } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
-import { awaitsRetry } from '../src/model/attempts.js';
-import { invariant } from '../src/model/invariant.js';
-import { groupSeqOf, type Task } from '../src/model/model.js';
-import { addToSum } from '../src/model/multimap.js';
 import { QUEUE_SETTINGS, schedulingQueueOf } from '../src/model/queue.js';
-import { isStepRetry } from '../src/model/stored-history.js';
+import { isStepRetry } from '../src/model/steps/stored-history.js';
+import { groupSeqOf, type Task } from '../src/model/task.js';
+import { awaitsRetry } from '../src/model/tasks/attempts.js';
+import { invariant } from '../src/model/util/invariant.js';
+import { addToSum } from '../src/model/util/multimap.js';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
 export function checkNamedQueues(state: ClusterState): void {

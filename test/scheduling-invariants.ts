@@ -1,8 +1,8 @@
 import type { SchedulingClass } from '../src/cluster/state/entries.js';
+import { ungroupedTasks } from '../src/cluster/state/queues/start-order.js';
 import type { ClusterState, TaskEntry } from '../src/cluster/state/state.js';
-import { ungroupedTasks } from '../src/cluster/state/walk.js';
-import { invariant } from '../src/model/invariant.js';
-import { placeOf, type Task } from '../src/model/model.js';
+import { placeOf, type Task } from '../src/model/task.js';
+import { invariant } from '../src/model/util/invariant.js';
 
 /**
  * Checks the lists and heaps in which pending tasks wait for the scheduler. A scheduling class has

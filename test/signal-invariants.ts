@@ -1,8 +1,8 @@
 import { decodeRecord } from '../src/cluster/codec/records.js';
-import { positionKey, rowKey } from '../src/cluster/state/history/records.js';
-import { plainBytes } from '../src/cluster/state/history/value-bytes.js';
-import { invariant } from '../src/model/invariant.js';
-import type { HistoryHeader, HistoryTables } from '../src/model/stored-history.js';
+import { positionKey, rowKey } from '../src/cluster/state/steps/records.js';
+import { plainBytes } from '../src/cluster/state/steps/value-bytes.js';
+import type { HistoryHeader, HistoryTables } from '../src/model/steps/stored-history.js';
+import { invariant } from '../src/model/util/invariant.js';
 
 /** Recounts the unused signals of a history, and their bytes, from its records. */
 export function checkSignals(

@@ -50,7 +50,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/shared',
   ],
   'src/agent': [
-    'src/scheduler/nodes/volume-turns.ts',
+    'src/scheduler/nodes/volume-rotation.ts',
     'src/cluster',
     'src/model',
     'src/manager',
@@ -177,8 +177,8 @@ const ONE_IMPORTER: Record<string, string> = {
   'prom-client': 'src/metrics/page.ts',
   pino: 'src/shared/logger.ts',
   dockerode: 'src/worker/executors/docker/client.ts',
-  croner: 'src/manager/cron/next-run.ts',
-  'temporal-polyfill': 'src/manager/cron/next-run.ts',
+  croner: 'src/manager/schedules/cron.ts',
+  'temporal-polyfill': 'src/manager/schedules/cron.ts',
   '@aws-sdk/client-s3': 'src/backups/s3.ts',
   '@aws-sdk/s3-request-presigner': 'src/backups/s3.ts',
   'age-encryption': 'src/backups/age-thread.ts',
@@ -534,5 +534,5 @@ t.test('commands and their queries do not see packs, which differ between replic
     }
   }
   t.ok([...reached].some(({ path }) => path.includes('/queries/')));
-  t.same(broken, [], 'use Slot (src/cluster/state/finished.ts)');
+  t.same(broken, [], 'use Slot (src/cluster/state/tasks/finished.ts)');
 });

@@ -59,7 +59,7 @@ export const listParts: ListParts = (size) => [
       {
         name: 'sleeping-tasks',
         what: 'As many reminders and sleeping handlers fit into a small heap as the guide to sizing says.',
-        guards: ['src/cluster/state', 'src/cluster/commands/history'],
+        guards: ['src/cluster/state', 'src/cluster/commands/steps'],
         command: [
           'node',
           'dist/bench/waiting.js',
@@ -85,7 +85,7 @@ export const listParts: ListParts = (size) => [
       {
         name: 'agent-restarts',
         what: 'An agent runs and purges large failing tasks through many restarts, and its memory and disk stay within bounds.',
-        guards: ['src/agent', 'storage/leveldb', 'src/cluster/commands/purge.ts'],
+        guards: ['src/agent', 'storage/leveldb', 'src/cluster/commands/tasks/purge.ts'],
         command: runProgram('chaos/aging', size(8, 20)),
       },
       {
@@ -105,7 +105,7 @@ export const listParts: ListParts = (size) => [
       {
         name: 'footprint',
         what: 'Many tasks pass through a cluster that keeps a few, and its directories stay within three times what they hold.',
-        guards: ['storage/leveldb', 'src/cluster/commands/purge.ts'],
+        guards: ['storage/leveldb', 'src/cluster/commands/tasks/purge.ts'],
         command: [
           'node',
           'dist/bench/checks/footprint.js',
@@ -122,7 +122,7 @@ export const listParts: ListParts = (size) => [
       {
         name: 'full-disks',
         what: "Three disks of 10 GiB are filled with tasks, and the runbook's steps bring the cluster back.",
-        guards: ['storage/leveldb', 'src/cluster/commands/purge.ts'],
+        guards: ['storage/leveldb', 'src/cluster/commands/tasks/purge.ts'],
         command: runTests(['e2e/recovery/disk-cure.test'], { timeoutMinutes: 120 }),
         env: { DISK_MIB: '10240' },
         tools: ['root', 'mkfs.ext4'],
@@ -162,7 +162,7 @@ export const listParts: ListParts = (size) => [
     tier: 'rotation',
     guards: [
       'src/manager/api/workers',
-      'src/manager/leadership/liveness.ts',
+      'src/manager/leadership/nodes/liveness.ts',
       'src/worker/connection',
     ],
     command: ['node', 'dist/bench/fleet.js', '--write'],

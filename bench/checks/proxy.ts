@@ -11,7 +11,7 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import type { Child } from '../../src/cli/lib/children.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
 import { QuorateClient, Worker } from '../../src/index.js';
 import { withSystemCa } from '../../src/protocol/token.js';
 import { silentLogger } from '../../src/shared/logger.js';

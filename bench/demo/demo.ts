@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { ProgressBar } from '../../src/cli/lib/progress.js';
+import { ProgressBar } from '../../src/cli/lib/text/progress-bar.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { packageRoot } from '../../src/shared/package.js';

@@ -1,4 +1,4 @@
-import { formatTable } from '../../src/cli/lib/table.js';
+import { formatTable } from '../../src/cli/lib/text/table.js';
 import { colorize, formatCount, formatDuration } from '../../src/terminal/output.js';
 import type { Verdict } from '../../test/support/demo/verdict.js';
 import { HASH_COMMAND } from '../../test/support/demo/work.js';

@@ -6,7 +6,7 @@
  *   node dist/bench/scheduler/count-stalls.js FOLDER    plays the traces of bench/scheduler/traces.ts
  */
 
-import { Heap } from '../../src/cluster/state/heap.js';
+import { Heap } from '../../src/cluster/state/util/heap.js';
 import { Leadership } from '../../src/manager/leadership/leadership.js';
 import { StallWatch } from '../../src/manager/leadership/queues/stall-watch.js';
 import { listUnderLoad, loadScenarios, playScenario } from '../../test/scenarios/scenario.js';

@@ -1,5 +1,5 @@
 /** Replays a trace in which some tasks are urgent, and all others are preemptible. */
-import { Heap } from '../../src/cluster/state/heap.js';
+import { Heap } from '../../src/cluster/state/util/heap.js';
 import type { ReplayCluster } from '../../test/support/scheduler/cluster.js';
 import { type Arrival, gpusOf, mean } from '../../test/support/scheduler/replay.js';
 

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type buildConnector, Client } from 'undici';
-import { createTrust } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/access/trust.js';
 import { DEFAULT_TIMING } from '../../src/manager/shared/config.js';
 import { bearer } from '../../src/protocol/token.js';
 import { cpuMs } from '../../test/support/cpu-time.js';

@@ -5,7 +5,7 @@
  */
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
-import { createTrust } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/access/trust.js';
 import { serve } from '../../test/support/processes.js';
 
 export interface HttpLoad {

@@ -13,7 +13,7 @@ import type { Command } from '../../src/model/command.js';
 import { systemClock } from '../../src/shared/clock.js';
 import { systemRandom } from '../../src/shared/random.js';
 import { openLevelStorage } from '../../storage/level-storage.js';
-import { readIdentity } from '../../storage/peek.js';
+import { readIdentity } from '../../storage/read-identity.js';
 import type { Storage } from '../../storage/storage.js';
 
 const TICK_MS = 100;

@@ -4,9 +4,9 @@
  */
 import { randomUUID } from 'node:crypto';
 import type { Command, ReportItem } from '../../src/model/command.js';
-import type { HistoryWrite } from '../../src/model/history.js';
 import { nodeId, scheduleId, type TaskId, taskId } from '../../src/model/ids.js';
-import type { AttemptResult } from '../../src/model/model.js';
+import type { HistoryWrite } from '../../src/model/steps/history.js';
+import type { AttemptResult } from '../../src/model/task.js';
 import { BLANK_SPEC, item, register, submit } from '../../test/unit/cluster/helpers.js';
 import type { PacedCluster } from './paced-cluster.js';
 

@@ -1,7 +1,7 @@
 /** The managers of a benchmark: a `LocalCluster` with the settings of production. */
 import { request } from 'undici';
-import type { Child } from '../../src/cli/lib/children.js';
-import { createHttpTransport } from '../../src/client/http-call.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
+import { createHttpTransport } from '../../src/client/transport/http-call.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import type { Transport } from '../../src/protocol/transport.js';
 import { LocalCluster } from '../../test/support/local-cluster.js';

@@ -5,9 +5,9 @@
  */
 import { existsSync } from 'node:fs';
 import { MessageChannel } from 'node:worker_threads';
-import { createHttpTransport } from '../client/http-call.js';
-import { LocalTransport } from '../client/local-transport.js';
-import { createTrust } from '../client/trust.js';
+import { createTrust } from '../client/access/trust.js';
+import { createHttpTransport } from '../client/transport/http-call.js';
+import { LocalTransport } from '../client/transport/local.js';
 import { ConfigError } from '../manager/shared/config.js';
 import type { UnaryTransport } from '../protocol/transport.js';
 import { systemClock } from '../shared/clock.js';

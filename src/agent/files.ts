@@ -5,7 +5,7 @@ import { existsSync, readFileSync, readlinkSync, realpathSync, rmSync, statSync 
 import { basename, dirname, join, resolve } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
 import { readLinkText, writeLinkText } from '../../system/entries.js';
-import { getSocketPath, toSocketAddress } from '../client/unix-socket.js';
+import { getSocketPath, toSocketAddress } from '../client/transport/unix-socket.js';
 
 /**
  * The folder that only the agent's user can enter. It has the lock, the worker's identity and logs,

@@ -5,7 +5,7 @@
  *
  * Suppose that agent 2 has a volume, and exits. The agent with the manager hands the volume on:
  *
- * 1. It chooses a keeper for each volume (scheduler/nodes/volume-turns.ts), and announces them.
+ * 1. It chooses a keeper for each volume (scheduler/nodes/volume-rotation.ts), and announces them.
  * 2. The new keeper takes the volume's lock, and declares the volume to the cluster.
  * 3. The agent with the manager asks the cluster to move the volume to the keeper's node.
  *
@@ -13,12 +13,12 @@
  * steps are repeated in rounds.
  */
 import { existsSync } from 'node:fs';
-import { LocalTransport } from '../client/local-transport.js';
+import { LocalTransport } from '../client/transport/local.js';
 import type { NodeEntry } from '../cluster/state/entries.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { RunningManager } from '../manager/manager.js';
 import { generationOf, isSameVolume, type Volume } from '../model/volume.js';
-import { VolumeTurns } from '../scheduler/nodes/volume-turns.js';
+import { VolumeTurns } from '../scheduler/nodes/volume-rotation.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { readNodeId } from '../worker/identity.js';
 import { getNodeFolder, readAccess } from './files.js';

@@ -8,7 +8,7 @@ import { statSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { createDirectory, openFailed } from '../../storage/directory.js';
-import { readIdentity } from '../../storage/peek.js';
+import { readIdentity } from '../../storage/read-identity.js';
 import { StorageError } from '../../storage/storage.js';
 import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';

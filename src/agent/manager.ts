@@ -1,5 +1,5 @@
 /** The manager of the agent that holds the directory's lock. */
-import { readJoinToken } from '../manager/bootstrap/enter.js';
+import { readJoinToken } from '../manager/bootstrap/enter-cluster.js';
 import type { RunningManager } from '../manager/manager.js';
 import { openManager } from '../manager/open.js';
 import type { ManagerOptions } from '../manager/options.js';

@@ -1,8 +1,8 @@
 /**
  * The setup that an agent does automatically, but that `quorate manager` leaves to its operator.
  */
-import { readIdentity } from '../../storage/peek.js';
-import { readIntent, writeIntent } from '../manager/bootstrap/enter.js';
+import { readIdentity } from '../../storage/read-identity.js';
+import { readIntent, writeIntent } from '../manager/bootstrap/enter-cluster.js';
 import { createInitialCa } from '../manager/bootstrap/keyring.js';
 import { createInitIntent } from '../manager/bootstrap/prepare.js';
 import { ConfigError } from '../manager/shared/config.js';

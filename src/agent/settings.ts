@@ -9,7 +9,7 @@ export async function toAgentFlags(given: ManagerOptions): Promise<ManagerOption
   const flags =
     given.initialCluster === undefined
       ? given
-      : await (await import('../manager/member-name.js')).withMemberName(given);
+      : await (await import('../manager/stored-name.js')).withMemberName(given);
   if (flags.insecure === true) return flags;
   const { settings, expected } = parseManagerOptions({ ...flags, tokens: true });
   const tls = settings.tls === true || expected.length > 1;

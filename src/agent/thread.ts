@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net';
 import { resolve } from 'node:path';
 import type { MessagePort } from 'node:worker_threads';
-import { getSocketPath } from '../client/unix-socket.js';
+import { getSocketPath } from '../client/transport/unix-socket.js';
 import type { RunningManager } from '../manager/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../manager/options.js';
 import { ConfigError } from '../manager/shared/config.js';

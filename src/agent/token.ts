@@ -3,7 +3,7 @@
  * because its manager is a member of the cluster.
  */
 
-import { readConsoleKey } from '../manager/keys/console.js';
+import { readConsoleKey } from '../manager/keys/console-key.js';
 import { hasSecret } from '../manager/keys/token.js';
 import type { RunningManager } from '../manager/manager.js';
 import { isPermanent, type QuorateError } from '../protocol/errors.js';

@@ -1,5 +1,5 @@
 /** The worker of an agent. */
-import { getSocketPath } from '../client/unix-socket.js';
+import { getSocketPath } from '../client/transport/unix-socket.js';
 import { ConfigError } from '../manager/shared/config.js';
 import type { Logger } from '../shared/logger.js';
 import { systemRandom } from '../shared/random.js';

@@ -85,7 +85,10 @@ export const readManifest = async (
 ): Promise<BackupManifest | null> =>
   parseManifest(await readText(store, toKey(name, 'json'), MAX_MANIFEST_BYTES));
 
-/** A collapse records that a volume shrank suddenly after the backup `backupId` (collapses.ts). */
+/**
+ * A collapse records that a volume shrank suddenly after the backup `backupId`
+ * (shrunken-backups.ts).
+ */
 const isValidCollapse = ({ backupId, bytes, plainBytes, expiresAt }: Collapse): boolean =>
   /^[\w-]{1,128}$/.test(backupId) &&
   [bytes, plainBytes, new Date(expiresAt).getTime()].every(Number.isInteger);

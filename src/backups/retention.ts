@@ -71,7 +71,7 @@ export async function prune(
   const complete = upToLatest.filter(isComplete).map(({ name }) => name);
   const kept = selectKept(complete, keep).add(latest.id);
   for (const { id } of keepsOld ? selectOld(complete, latest) : []) kept.add(id);
-  // Each collapse names the last backup from before a volume shrank suddenly (collapses.ts).
+  // Each collapse names the last backup from before a volume shrank suddenly (shrunken-backups.ts).
   for (const { backupId } of latest.collapses ?? []) {
     if (complete.some(({ id }) => id === backupId)) kept.add(backupId);
   }

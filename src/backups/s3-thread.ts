@@ -1,7 +1,7 @@
 /** Runs the stores that threaded-store.ts opens, and answers each request with one response. */
 
 import { type MessagePort, parentPort } from 'node:worker_threads';
-import { must } from '../model/invariant.js';
+import { must } from '../model/util/invariant.js';
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, type Timer } from '../shared/clock.js';
 import type { ObjectStore } from './object-store.js';

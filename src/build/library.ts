@@ -36,7 +36,7 @@ const PROGRAMS = {
   command: 'src/cli/main.js',
   'manager-thread': 'src/agent/manager-thread.js',
   // A separate file, because V8 needs longer for this module's patterns than for a whole command.
-  'wide-text': 'src/cli/lib/wide-text.js',
+  'wide-text': 'src/cli/lib/text/wide-text.js',
 };
 /** The Perl programs that a worker runs. */
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
@@ -59,7 +59,7 @@ const SCRIPT_TEXTS = SCRIPTS.map(
   (path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`,
 );
 
-const TABLE_MODULE = 'dist/src/cli/lib/table.js';
+const TABLE_MODULE = 'dist/src/cli/lib/text/table.js';
 const COMMANDER_MODULE = 'node_modules/commander/lib/command.js';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;

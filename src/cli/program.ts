@@ -13,8 +13,12 @@ import {
   overview,
   VERSION_HELP,
 } from './commands.js';
-import { removeEmptyVariables } from './lib/empty-variables.js';
-import { passFlagsDown, refuseFlagsAsValues, refuseSwitchValues } from './lib/flag-use.js';
+import { removeEmptyVariables } from './lib/flags/empty-variables.js';
+import {
+  passFlagsDown,
+  refuseFlagsAsValues,
+  refuseSwitchValues,
+} from './lib/flags/unused-flags.js';
 import { markPreview } from './preview.js';
 import { shortenHelp } from './short-help.js';
 

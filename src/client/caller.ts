@@ -6,10 +6,15 @@ import { type Clock, systemClock } from '../shared/clock.js';
 import { type Random, systemRandom } from '../shared/random.js';
 import { parseDurationOption } from './duration.js';
 import { createList, type List } from './list.js';
-import { Managers } from './managers.js';
-import { execute, type OperationResult, type RetryContext, type RetryLimits } from './retry.js';
+import { Managers } from './managers/find-leader.js';
 import { mapTasks } from './short-forms.js';
-import { withPayload } from './task-payloads.js';
+import { withPayload } from './tasks/payloads.js';
+import {
+  execute,
+  type OperationResult,
+  type RetryContext,
+  type RetryLimits,
+} from './transport/retry.js';
 
 export interface ClientOptions {
   /**

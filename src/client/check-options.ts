@@ -1,5 +1,5 @@
 import { QuorateError } from '../protocol/errors.js';
-import { findOurName } from '../protocol/other-names.js';
+import { findOurName } from '../protocol/field-synonyms.js';
 import { isFields } from './short-forms.js';
 
 /**

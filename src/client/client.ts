@@ -1,4 +1,4 @@
-import { type ErrorGroup, ErrorGroupTotals } from '../model/error-groups.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../model/tasks/error-groups.js';
 import { fromProblem, QuorateError } from '../protocol/errors.js';
 import type { EventView } from '../protocol/events.js';
 import type { QueryOf, ResponseOf } from '../protocol/http.js';
@@ -16,10 +16,8 @@ import type {
 } from '../protocol/schemas/tasks.js';
 import { encodeValue } from '../shared/payload.js';
 import { randomString } from '../shared/random.js';
-import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
 import { Caller, type ClientOptions, checkFinite, isRejectedRepeat } from './caller.js';
 import { limitArguments } from './check-arguments.js';
-import { checkJsonInput } from './check-input.js';
 import {
   checkOptions,
   describeType,
@@ -29,12 +27,8 @@ import {
 } from './check-options.js';
 import { TasksRejectedError, toErrorCode, toRefusedResult, withTaskId } from './errors.js';
 import { type EventOptions, follow } from './events.js';
-import { Followers } from './followers.js';
 import type { AnyWork, ByHandler, ManifestOf, TaskWithId, WithDates } from './handler-types.js';
-import { getSuccessor } from './join.js';
 import { createList, type List } from './list.js';
-import { type LogChunk, type LogOptions, readLog } from './logs.js';
-import { toQuery } from './request.js';
 import { ApplicationsApi, type ApplyOptions } from './resources/applications.js';
 import { BackupsApi } from './resources/backups.js';
 import { CaApi } from './resources/ca.js';
@@ -51,9 +45,15 @@ import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
 import { expandDefinition, expandTask, type Fields, isFields } from './short-forms.js';
 import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js';
-import { SubmitBatcher } from './submit-batcher.js';
-import { estimateBytes, withPayload } from './task-payloads.js';
-import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
+import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.js';
+import { checkJsonInput } from './tasks/check-input.js';
+import { Followers } from './tasks/log-polls.js';
+import { type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
+import { estimateBytes, withPayload } from './tasks/payloads.js';
+import { getSuccessor } from './tasks/shared-task.js';
+import { SubmitBatcher } from './tasks/submit-batcher.js';
+import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.js';
+import { toQuery } from './transport/request.js';
 
 /** Selects tasks, which must match all given fields. `serviceId` and `undo` are a preview. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;

@@ -1,4 +1,4 @@
-import { parseDurationMs } from '../model/durations.js';
+import { parseDurationMs } from '../model/text/durations.js';
 import { QuorateError } from '../protocol/errors.js';
 
 /** Converts an option such as `'30s'` or 30000 to milliseconds. Throws `invalidRequest`. */

@@ -5,7 +5,7 @@ import type { QueryOf } from '../protocol/http.js';
 import type { StreamResult } from '../protocol/transport.js';
 import { pause } from '../shared/clock.js';
 import { jitter } from '../shared/random.js';
-import { RETRYABLE_CODES, type RetryContext } from './retry.js';
+import { RETRYABLE_CODES, type RetryContext } from './transport/retry.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {

@@ -1,6 +1,6 @@
 /* The types of requests. A client that knows the handlers accepts only their names and inputs. */
 
-import type { TimeOption } from '../model/model.js';
+import type { TimeOption } from '../model/task.js';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.js';
 import type { Manifest, ServiceDefinition } from '../protocol/schemas/services.js';

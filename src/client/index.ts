@@ -1,8 +1,8 @@
-export type { Leftover } from '../model/access.js';
+export type { Leftover } from '../model/access/credentials.js';
 export type { Alert, AlertCode } from '../model/alert.js';
 export type { Retention, StoreCredentials, StoredBackup } from '../model/backups/store.js';
-export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
 export type { EventAction, EventKind, EventType } from '../model/event-types.js';
+export type { ErrorGroup, FailureCount } from '../model/tasks/error-groups.js';
 export type {
   BackupStoreResponse,
   BackupStoreView,
@@ -61,22 +61,18 @@ export type {
 } from '../protocol/schemas/workflows.js';
 export type { Transport } from '../protocol/transport.js';
 export { InvalidPayloadError } from '../shared/payload.js';
-export type { BulkFilter, BulkResult } from './bulk.js';
-export { AddressError } from './check-addresses.js';
 export type {
   ErrorGroupList,
   FailureFilter,
   TaskFilter,
   TaskPage,
 } from './client.js';
-export { DeploymentError, type DeploymentOptions } from './deployment.js';
 export { TaskFailedError, TasksRejectedError } from './errors.js';
 export type { EventOptions } from './events.js';
-export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';
 export type { TaskOptions, TypedTaskRequest } from './handler-types.js';
-export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
 export type { List } from './list.js';
-export type { LogChunk, LogOffset, LogOptions } from './logs.js';
+export { AddressError } from './managers/check-addresses.js';
+export type { VerifyOptions } from './managers/verify-state.js';
 export {
   type ClientMiddleware,
   QuorateClient,
@@ -97,11 +93,15 @@ export type { ServicesApi } from './resources/services.js';
 export type { TokensApi } from './resources/tokens.js';
 export type { VolumesApi, VolumeTaskOptions } from './resources/volumes.js';
 export type { WorkflowsApi } from './resources/workflows.js';
-export { RolloutError, type RolloutOptions } from './rollout.js';
+export { DeploymentError, type DeploymentOptions } from './services/deployment.js';
+export type { ExecOptions, ExecResult, ExecWriter } from './services/exec.js';
+export { RolloutError, type RolloutOptions } from './services/rollout.js';
 export type { StreamEvent, StreamOptions } from './stream.js';
-export { toTaskId } from './task-id.js';
-export type { VerifyOptions } from './verify.js';
-export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './wait.js';
+export type { BulkFilter, BulkResult } from './tasks/bulk.js';
+export { toTaskId } from './tasks/id.js';
+export type { LogChunk, LogOffset, LogOptions } from './tasks/logs.js';
+export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './tasks/wait.js';
+export { createHttpTransport, type HttpTransportOptions } from './transport/http-call.js';
 export type {
   TaskHandle,
   Workflow,

@@ -14,12 +14,10 @@ import type { UnaryTransport } from '../protocol/transport.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { type Random, systemRandom, uuidBytes } from '../shared/random.js';
 import type { ClientOptions } from './caller.js';
-import { checkJsonInput } from './check-input.js';
 import { checkOptions, type OptionNames } from './check-options.js';
 import { Client } from './client.js';
 import { parseDurationOption } from './duration.js';
 import { TaskFailedError, TasksRejectedError, toRefusedResult } from './errors.js';
-import { GroupOrder, getOrderKey } from './group-order.js';
 import type {
   AnyWork,
   HandlerArgs,
@@ -28,12 +26,14 @@ import type {
   TaskWithId,
   WorkOf,
 } from './handler-types.js';
-import { getGiveUpOptions } from './join.js';
 import { SchedulesApi } from './resources/schedules.js';
 import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
 import { expandTask, isFields } from './short-forms.js';
-import { SubmitTransport } from './submit-transport.js';
-import type { WaitOptions } from './wait.js';
+import { checkJsonInput } from './tasks/check-input.js';
+import { GroupOrder, getOrderKey } from './tasks/group-order.js';
+import { getGiveUpOptions } from './tasks/shared-task.js';
+import type { WaitOptions } from './tasks/wait.js';
+import { SubmitTransport } from './transport/submit-socket.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
 
 /**
@@ -277,7 +277,7 @@ export class QuorateClient<
     const request = {
       ...rest,
       id: rest.id ?? this.#newId(),
-      // With this id, the managers know whether another caller shares the task (join.ts).
+      // With this id, the managers know whether another caller shares the task (shared-task.ts).
       ...(signal && { callerId: this.#newId() }),
     };
     // Cancelling, progress and middleware all need to know at once that the task is committed.

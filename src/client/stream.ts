@@ -2,9 +2,9 @@ import { setMaxListeners } from 'node:events';
 import type { StreamPage } from '../protocol/schemas/task-streams.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
 import type { Caller } from './caller.js';
-import type { Followers } from './followers.js';
-import { throwUnlessOutage } from './wait.js';
-import { POLL_MS, WaitSet } from './wait-set.js';
+import type { Followers } from './tasks/log-polls.js';
+import { throwUnlessOutage } from './tasks/wait.js';
+import { POLL_MS, WaitSet } from './tasks/wait-set.js';
 
 /** The options of `stream`. */
 export interface StreamOptions {

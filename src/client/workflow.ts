@@ -1,4 +1,4 @@
-import type { Condition } from '../model/model.js';
+import type { Condition } from '../model/task.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.js';
 import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
@@ -6,7 +6,7 @@ import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workfl
 import { TaskFailedError } from './errors.js';
 import type { AnyWork, HandlerArgs, TaskOptions, WorkflowOf, WorkOf } from './handler-types.js';
 import { expandTask } from './short-forms.js';
-import type { WaitOptions } from './wait.js';
+import type { WaitOptions } from './tasks/wait.js';
 
 /** A task of the same or an earlier workflow, or the id of any earlier task, workflow or array. */
 type Target = TaskHandle<unknown> | Pick<Workflow, 'id' | 'get'> | string;

@@ -1,5 +1,5 @@
 /** The dashboard's requests to the HTTP API, with their retries and paging. */
-import { parseDocument, stringifyJson } from '../model/json-numbers.js';
+import { parseDocument, stringifyJson } from '../model/util/json-numbers.js';
 import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';

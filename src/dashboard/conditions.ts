@@ -1,10 +1,10 @@
 /*
  * The dashboard does not just call a task "pending". It shows the task's *condition*, which says
- * what the task is waiting for, such as `backlog` or `delayed` (model/task-condition.ts). This file
- * translates between those conditions and the states and pending reasons of the API.
+ * what the task is waiting for, such as `backlog` or `delayed` (model/tasks/condition.ts). This
+ * file translates between those conditions and the states and pending reasons of the API.
  */
 import type { PendingReason } from '../model/queue.js';
-import { type Condition, listReasons, REASON_NAMES } from '../model/task-condition.js';
+import { type Condition, listReasons, REASON_NAMES } from '../model/tasks/condition.js';
 import type { QueueSummary } from '../protocol/schemas/overview.js';
 
 /** The filter that lists the tasks in a condition: its reason if it has only one, or else `state`. */

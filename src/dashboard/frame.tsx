@@ -1,6 +1,6 @@
 import { type ComponentChildren, createContext } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
-import { PAGES } from '../protocol/pages.js';
+import { PAGES } from '../protocol/dashboard-pages.js';
 import type { ClusterView } from '../protocol/schemas/cluster.js';
 import { type ApiError, logOut } from './api.js';
 import { State } from './components/common.js';

@@ -1,5 +1,5 @@
 import { render } from 'preact';
-import { KEY_PARAMETER, keyHeader } from '../protocol/pages.js';
+import { KEY_PARAMETER, keyHeader } from '../protocol/dashboard-pages.js';
 import { logIn } from './api.js';
 import { App } from './app.js';
 

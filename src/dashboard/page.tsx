@@ -1,6 +1,6 @@
 import type { FunctionComponent } from 'preact';
-import { inScope, toScope } from '../model/scope.js';
-import { PAGES, type PagePath } from '../protocol/pages.js';
+import { inScope, toScope } from '../model/access/scope.js';
+import { PAGES, type PagePath } from '../protocol/dashboard-pages.js';
 import { OutOfScope } from './components/out-of-scope.js';
 import { linkTo } from './router.js';
 import type { DetailProps, ViewProps } from './view-props.js';

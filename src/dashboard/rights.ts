@@ -1,4 +1,4 @@
-import { allows, type Rights } from '../model/permissions.js';
+import { allows, type Rights } from '../model/access/permissions.js';
 import { mayCall, type RouteName } from '../protocol/routes.js';
 import type { ViewProps } from './view-props.js';
 

@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
-import { PAGES } from '../protocol/pages.js';
+import { PAGES } from '../protocol/dashboard-pages.js';
 import { formatQuery } from './api.js';
 
 export type Query = { readonly [name: string]: string };

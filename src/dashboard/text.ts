@@ -1,8 +1,8 @@
 /** Formats numbers, times and events for the screen. */
 
-import { formatDuration } from '../model/durations.js';
 import { formatWorkerActor } from '../model/event.js';
 import type { ManagerAction } from '../model/event-types.js';
+import { formatDuration } from '../model/text/durations.js';
 import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
@@ -19,7 +19,7 @@ export function duration(ms: number): string {
   return ms < 1000 ? `${(Math.max(0, ms) / 1000).toFixed(1)} s` : formatDuration(ms);
 }
 
-export { formatPreciseDuration as preciseDuration } from '../model/durations.js';
+export { formatPreciseDuration as preciseDuration } from '../model/text/durations.js';
 
 /** For example 512 MiB or 1.5 GiB. */
 export function memory(miB: number): string {

@@ -1,4 +1,4 @@
-import type { Role } from '../model/access.js';
+import type { Role } from '../model/access/credentials.js';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/schemas/overview.js';
 import type { Query } from './router.js';
@@ -13,7 +13,7 @@ export interface ViewProps {
   readonly query: Query;
   /** Null if the managers require no tokens. */
   readonly role: Role | null;
-  /** The queues to which the token is limited (model/scope.ts), or undefined for all. */
+  /** The queues to which the token is limited (model/access/scope.ts), or undefined for all. */
   readonly scope: readonly string[] | undefined;
 }
 

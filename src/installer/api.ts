@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
-import { createHttpTransport, download } from '../client/http-call.js';
+import { createHttpTransport, download } from '../client/transport/http-call.js';
 import { fromProblem, type Problem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
@@ -23,10 +23,10 @@ import {
 import { sleep, systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
 import { readContexts } from '../terminal/contexts.js';
-import type { RunningTask } from './describe.js';
-import type { ClusterFacts, Members, NodeFacts } from './facts.js';
-import type { Host } from './host.js';
 import { API_PORT, runsManager, STARTED } from './layout.js';
+import type { Host } from './machines/host.js';
+import type { RunningTask } from './plan/describe.js';
+import type { ClusterFacts, Members, NodeFacts } from './plan/facts.js';
 
 const REQUEST_MS = 10_000;
 /** A call is repeated for this long while the cluster has no leader. */

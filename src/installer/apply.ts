@@ -14,7 +14,7 @@ import { hostname, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import pLimit from 'p-limit';
 import { isWindows } from '../../system/platform.js';
-import { clusterDigest } from '../client/fetch-ca.js';
+import { clusterDigest } from '../client/access/fetch-ca.js';
 import { parseToken, SECRET_LENGTH } from '../protocol/token.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
@@ -30,14 +30,23 @@ import {
 import { formatTime, print, printStderr } from '../terminal/output.js';
 import { saveLogin } from '../terminal/ssh-tunnel.js';
 import { ClusterApi } from './api.js';
+import { applyStore, checkStore, type StoreContext } from './backup-store.js';
 import { describeRestore, readOutcome } from './backups/outcome.js';
 import { addEmptyMachines, findUnfinished } from './backups/plan.js';
 import { Restore, type RestoreOptions } from './backups/restore.js';
 import { LostVolumes } from './backups/volumes.js';
 import { hashFile } from './cache.js';
-import { describeInterruptions, describeStep } from './describe.js';
-import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './disks.js';
+import type { ClusterFile, Machine } from './cluster-file.js';
 import { refuseIfAny } from './errors.js';
+import { runsManager, runsWorker } from './layout.js';
+import { ClusterLock } from './lock.js';
+import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './machines/disks.js';
+import { POLL_MS } from './machines/health.js';
+import { Host } from './machines/host.js';
+import { planProbes, probePorts } from './machines/ports.js';
+import { toReached } from './machines/provision.js';
+import { connect } from './machines/shell.js';
+import { describeInterruptions, describeStep } from './plan/describe.js';
 import {
   type ClusterFacts,
   findProblem,
@@ -45,22 +54,19 @@ import {
   type Reached,
   type RestoreRecord,
   type Unreached,
-} from './facts.js';
-import type { ClusterFile, Machine } from './file.js';
-import { POLL_MS } from './health.js';
-import { Host } from './host.js';
-import { runsManager, runsWorker } from './layout.js';
-import { ClusterLock } from './lock.js';
-import { makePlan } from './make-plan.js';
-import { checkReach, describeUnreached, listNames, type Plan, type Situation } from './plan.js';
-import { planProbes, probePorts } from './ports.js';
-import { toReached } from './provision.js';
+} from './plan/facts.js';
+import { makePlan } from './plan/make-plan.js';
+import {
+  checkReach,
+  describeUnreached,
+  listNames,
+  type Plan,
+  type Situation,
+} from './plan/plan.js';
 import { readGivenOrSavedKeys } from './recovery-keys.js';
 import { openRelease } from './release.js';
 import { getApiUrl } from './settings.js';
-import { connect } from './shell.js';
 import { type RunContext, StepRunner } from './steps.js';
-import { applyStore, checkStore, type StoreContext } from './store.js';
 
 export interface ApplyOptions extends DiskOptions {
   readonly create: boolean;

@@ -1,4 +1,4 @@
-import { OUTPUT_HEADING } from '../model/error-text.js';
+import { OUTPUT_HEADING } from '../model/tasks/error-text.js';
 import { EXIT, ExitError, formatErrorMessage } from '../terminal/exit.js';
 import { printStderr } from '../terminal/output.js';
 

@@ -4,25 +4,21 @@
  */
 
 import { existsSync } from 'node:fs';
-import { isOlderRelease } from '../model/release.js';
+import { isOlderRelease } from '../model/util/compare-releases.js';
 import { parseToken } from '../protocol/token.js';
 import { UsageError } from '../terminal/exit.js';
 import { createTokenFile } from '../terminal/token-file.js';
 import { createHolder } from './apply.js';
 import { hashFile } from './cache.js';
-import { checkMachines } from './checks.js';
-import { checkReplacedDisks, describeMissingDisk } from './disks.js';
+import type { ClusterFile, Machine } from './cluster-file.js';
 import { InstallError, refuseIfAny } from './errors.js';
-import { getVersion, type Reached, type UnitFacts } from './facts.js';
-import type { ClusterFile, Machine } from './file.js';
-import { GiveUp, report, waitForUnit } from './health.js';
-import { Host } from './host.js';
 import { API_PORT, runsManager } from './layout.js';
 import { ClusterLock } from './lock.js';
-import { listNames } from './plan.js';
-import { listChanges } from './plan-changes.js';
-import { findOpen, planProbes, probePorts } from './ports.js';
-import { runPrepare } from './prepare.js';
+import { checkReplacedDisks, describeMissingDisk } from './machines/disks.js';
+import { GiveUp, report, waitForUnit } from './machines/health.js';
+import { Host } from './machines/host.js';
+import { findOpen, planProbes, probePorts } from './machines/ports.js';
+import { runPrepare } from './machines/prepare.js';
 import {
   beginChange,
   type Change,
@@ -31,10 +27,14 @@ import {
   initCluster,
   toReached,
   upload,
-} from './provision.js';
+} from './machines/provision.js';
+import { localShell } from './machines/shell.js';
+import { listChanges } from './plan/changes.js';
+import { checkMachines } from './plan/checks.js';
+import { getVersion, type Reached, type UnitFacts } from './plan/facts.js';
+import { listNames } from './plan/plan.js';
 import { openRelease, type Release } from './release.js';
 import { getApiUrl } from './settings.js';
-import { localShell } from './shell.js';
 
 export interface InstallOptions {
   readonly create: boolean;

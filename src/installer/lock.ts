@@ -12,12 +12,12 @@
  * checks that its run still holds that machine's lock (host.ts).
  */
 import { majority } from '../../raft/quorum.js';
-import { shellQuote } from '../protocol/run-text.js';
+import { shellQuote } from '../protocol/text/run.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import { InstallError } from './errors.js';
-import type { Host } from './host.js';
 import { BUSY, HOLDER, LOCK, runsManager } from './layout.js';
-import { readFirstLine, type Session, summarize } from './shell.js';
+import type { Host } from './machines/host.js';
+import { readFirstLine, type Session, summarize } from './machines/shell.js';
 
 const SILENCE_SECONDS = 30;
 const BEAT_MS = 3000;

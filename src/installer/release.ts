@@ -20,16 +20,16 @@ import { isDeepStrictEqual, promisify } from 'node:util';
 import { createGzip } from 'node:zlib';
 import tar from 'tar-stream';
 import { isWindows } from '../../system/platform.js';
-import { isOlderRelease } from '../model/release.js';
+import { isOlderRelease } from '../model/util/compare-releases.js';
 import { OLDEST_VERSION } from '../model/versions.js';
 import { packageRoot } from '../shared/package.js';
 import { flattenPackageName } from '../shared/package-name.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { getCached, hashFile } from './cache.js';
+import { ARCHITECTURES, type Architecture, type ClusterFile } from './cluster-file.js';
 import { InstallError } from './errors.js';
-import type { Build } from './facts.js';
-import { ARCHITECTURES, type Architecture, type ClusterFile } from './file.js';
 import { CACHE_FILES } from './layout.js';
+import type { Build } from './plan/facts.js';
 import { openRuntime, type Runtime, readArchive } from './runtime.js';
 
 /** Stands for the id of Node.js if cluster.yaml names no Node.js of its own. */

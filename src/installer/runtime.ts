@@ -8,8 +8,8 @@ import tar from 'tar-stream';
 import { invalidConfig } from '../terminal/exit.js';
 import { print } from '../terminal/output.js';
 import { getCached, hashFile } from './cache.js';
+import type { Architecture } from './cluster-file.js';
 import { InstallError } from './errors.js';
-import type { Architecture } from './file.js';
 
 export interface NodeDownload {
   readonly baseUrl: string;

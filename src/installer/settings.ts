@@ -1,7 +1,6 @@
 /** The files that a machine gets from cluster.yaml. The same input always gives the same text. */
-import type { MachineFacts } from './facts.js';
-import type { Machine, SettingValue } from './file.js';
-import { formatHasData } from './inspect.js';
+
+import type { Machine, SettingValue } from './cluster-file.js';
 import {
   API_PORT,
   CURRENT,
@@ -16,6 +15,8 @@ import {
   runsWorker,
   STARTED,
 } from './layout.js';
+import { formatHasData } from './machines/inspect.js';
+import type { MachineFacts } from './plan/facts.js';
 
 const HEADER = '# Written by quorate cluster. Change cluster.yaml instead of this file.\n';
 

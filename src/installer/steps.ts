@@ -9,9 +9,9 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import pLimit from 'p-limit';
-import { clusterDigest } from '../client/fetch-ca.js';
+import { clusterDigest } from '../client/access/fetch-ca.js';
 import { saveBackup } from '../manager/backups/file.js';
-import { MAX_VOTERS } from '../manager/members/reconcile.js';
+import { MAX_VOTERS } from '../manager/membership/reconcile.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
@@ -19,27 +19,14 @@ import { requireUserDirectory } from '../shared/user-directories.js';
 import { print } from '../terminal/output.js';
 import { type ClusterApi, ignore } from './api.js';
 import type { Restore } from './backups/restore.js';
+import type { ClusterFile } from './cluster-file.js';
 import { InstallError, refuseIfAny } from './errors.js';
-import {
-  findManager,
-  findNode,
-  findProblem,
-  isConnected,
-  isVoter,
-  type Members,
-  type Reached,
-  type RestoreRecord,
-  type Rollback,
-  type UnitFacts,
-} from './facts.js';
-import type { ClusterFile } from './file.js';
-import { report, waitFor, waitForUnit } from './health.js';
-import type { Host } from './host.js';
 import { runsManager, runsWorker } from './layout.js';
 import type { ClusterLock } from './lock.js';
-import { listNames, type Plan, type Situation, type Start, type Step } from './plan.js';
-import { planProbes, probePorts } from './ports.js';
-import { awaitReboot, runPrepare } from './prepare.js';
+import { report, waitFor, waitForUnit } from './machines/health.js';
+import type { Host } from './machines/host.js';
+import { planProbes, probePorts } from './machines/ports.js';
+import { awaitReboot, runPrepare } from './machines/prepare.js';
 import {
   awaitChange,
   beginChange,
@@ -51,7 +38,20 @@ import {
   packFor,
   settleAll,
   upload,
-} from './provision.js';
+} from './machines/provision.js';
+import {
+  findManager,
+  findNode,
+  findProblem,
+  isConnected,
+  isVoter,
+  type Members,
+  type Reached,
+  type RestoreRecord,
+  type Rollback,
+  type UnitFacts,
+} from './plan/facts.js';
+import { listNames, type Plan, type Situation, type Start, type Step } from './plan/plan.js';
 import type { Release } from './release.js';
 import { hasMoved } from './settings.js';
 

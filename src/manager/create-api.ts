@@ -1,8 +1,8 @@
 /** The second stage of a manager's start: the API around a running replica, without any port. */
 
-import { createHttpTransport } from '../client/http-call.js';
+import { createHttpTransport } from '../client/transport/http-call.js';
 import type { MetricsPage } from '../metrics/page.js';
-import { readLastWriteAlert } from './alerts/last-write.js';
+import { readLastWriteAlert } from './alerts/damaged-write.js';
 import type { AlertSources } from './alerts/sources.js';
 import { Authorizer } from './api/access/authorizer.js';
 import type { ApiHandlers } from './api/api.js';
@@ -19,7 +19,7 @@ import { StoreBackups } from './backups/store-backups.js';
 import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
 import { syncCas } from './bootstrap/keyring.js';
-import { newConsoleKey } from './keys/console.js';
+import { newConsoleKey } from './keys/console-key.js';
 import type { ManagerContext } from './lifecycle.js';
 import { createNoticeFile } from './notify/leaderless.js';
 import { Notifier } from './notify/notifier.js';

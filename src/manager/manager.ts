@@ -1,5 +1,5 @@
 import { openFailed } from '../../storage/directory.js';
-import { getSocketPath } from '../client/unix-socket.js';
+import { getSocketPath } from '../client/transport/unix-socket.js';
 import { residentBytes } from '../cluster/state/usage.js';
 import type { MetricsPage } from '../metrics/page.js';
 import { bearer } from '../protocol/token.js';

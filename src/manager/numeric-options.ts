@@ -3,7 +3,7 @@
  * accepts: `leaseMs` takes a duration such as 6s, `maxTaskBytes` takes a number or a size such as
  * 1MiB, and `maxWorkers` takes a whole number.
  */
-import { parseDurationMs } from '../model/durations.js';
+import { parseDurationMs } from '../model/text/durations.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 import { parseBytes } from '../protocol/sizes.js';
 import {

@@ -3,17 +3,22 @@ import { type Clock, systemClock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { packageVersion } from '../shared/package.js';
 import { systemRandom } from '../shared/random.js';
-import { enterCluster, readIntent, readJoinToken, removeIntent } from './bootstrap/enter.js';
+import { requireOwner } from './bootstrap/directory-owner.js';
+import {
+  enterCluster,
+  readIntent,
+  readJoinToken,
+  removeIntent,
+} from './bootstrap/enter-cluster.js';
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
-import { requireOwner } from './bootstrap/owner.js';
+import { widenListenAddresses } from './listen-addresses.js';
 import { type RunningManager, startManager } from './manager.js';
-import { withMemberName } from './member-name.js';
-import { hasJoined, parseAddressBook } from './members/address-book.js';
+import { hasJoined, parseAddressBook } from './membership/address-book.js';
 import { type ManagerOptions, parseManagerOptions } from './options.js';
-import { widenListenAddresses } from './own-name.js';
 import type { ManagerSettings } from './shared/config.js';
 import { releaseReserveForStartup } from './shared/reserve-file.js';
+import { withMemberName } from './stored-name.js';
 
 export interface OpenOptions {
   /** Creates a logger for the manager with this name. */

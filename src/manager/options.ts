@@ -4,11 +4,11 @@
  */
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
-import { toSocketAddress } from '../client/unix-socket.js';
-import type { Retention } from '../cluster/state/event-log.js';
-import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
-import { parseDurationMs } from '../model/durations.js';
+import { toSocketAddress } from '../client/transport/unix-socket.js';
+import type { Retention } from '../cluster/state/events/log.js';
+import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.js';
 import { isId } from '../model/ids.js';
+import { parseDurationMs } from '../model/text/durations.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 import { parseBytes } from '../protocol/sizes.js';
 import { parseEndpoint } from '../shared/endpoint.js';

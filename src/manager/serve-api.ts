@@ -1,11 +1,11 @@
 /** The last stage of a manager's start: the ports of the API. */
-import { getSocketPath } from '../client/unix-socket.js';
+import { getSocketPath } from '../client/transport/unix-socket.js';
 import type { Authorizer } from './api/access/authorizer.js';
 import { restrictToProxyPort } from './api/access/proxy-port.js';
-import { newestCaFingerprint } from './api/handlers/certificates.js';
+import { newestCaFingerprint } from './api/handlers/access/certificates.js';
+import type { Health } from './api/http/health-and-metrics.js';
 import { HostCheck } from './api/http/host-check.js';
-import { serveOnDemand } from './api/http/on-demand.js';
-import type { Health } from './api/http/operations.js';
+import { serveOnDemand } from './api/http/lazy-server.js';
 import type { HttpServer } from './api/http/server.js';
 import type { Api } from './create-api.js';
 import type { Lifecycle, ManagerContext } from './lifecycle.js';

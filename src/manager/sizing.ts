@@ -1,7 +1,7 @@
 import { totalmem } from 'node:os';
 import { getDiskSize } from '../../storage/write-buffer.js';
 import { readFileLimits } from '../../system/file-limits.js';
-import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
+import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.js';
 import { stateBytes } from '../cluster/state/usage.js';
 import type { Logger } from '../shared/logger.js';
 import type { OnLoadProgress } from './replica/load-state.js';

@@ -3,22 +3,17 @@
  * (`Command`), and the responses to them (`Outcome`). src/cluster/commands carries them out.
  */
 
-import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
+import type { CertificateAuthority, Login, Token, WorkerCredential } from './access/credentials.js';
+import type { Restrictions } from './access/permissions.js';
 import type { FileOrigin, OwnedKind } from './application.js';
-import type { RetryHints } from './attempts.js';
 import type { StoreAddress, StoredBackup, StoreSettings } from './backups/store.js';
 import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.js';
-import type { Call } from './call.js';
 import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
-import type { ManagersUse } from './cluster-managers.js';
 import type { DeploymentCommand } from './deployment.js';
-import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
-import type { AttemptResult, FullSpec, Progress, TaskState, TaskTemplate } from './model.js';
 import type { NodeSpec } from './node.js';
-import type { SerializedValue } from './payload.js';
-import type { Restrictions } from './permissions.js';
 import type { QueuePatch } from './queue.js';
+import type { Call } from './repeated-call.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type {
   InstanceStatus,
@@ -26,7 +21,12 @@ import type {
   ServiceChange,
   ServiceSettings,
 } from './service.js';
+import type { ManagersUse } from './services/managers-variable.js';
 import type { ClusterSettings } from './settings.js';
+import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './steps/history.js';
+import type { AttemptResult, FullSpec, Progress, TaskState, TaskTemplate } from './task.js';
+import type { RetryHints } from './tasks/attempts.js';
+import type { SerializedValue } from './tasks/payload.js';
 import type { ClusterTime, WallTime } from './time.js';
 import type { ClusterVersion } from './versions.js';
 import type { VolumeRef } from './volume.js';
@@ -43,7 +43,7 @@ import type { VolumeRef } from './volume.js';
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
  * `scope` lists the queues to which the caller is limited.
  *
- * A command with a `call` changes nothing if that call has already taken effect (call.ts).
+ * A command with a `call` changes nothing if that call has already taken effect (repeated-call.ts).
  *
  * Three counters let `apply` recognize an outdated command. An `epoch` identifies one assignment of
  * a task, a `session` one registration of a node, and a `revision` the log entry of a change.
@@ -52,7 +52,9 @@ export type Command = CommandBody &
   Restrictions & { readonly actor?: string; readonly call?: Call };
 
 type CommandBody =
-  /** `callerId` tells the task's creator from other callers (cluster/commands/creators.ts). */
+  /**
+   * `callerId` tells the task's creator from other callers (cluster/commands/repeated-calls.ts).
+   */
   | { readonly type: 'submit'; readonly task: FullSpec; readonly callerId?: string }
   /** With `force`, a task that is not exclusive ends at once, even if its code is still running. */
   | {
@@ -578,7 +580,7 @@ export type Outcome =
   | { readonly code: 'dependencyNotFound'; readonly taskId: TaskId; readonly dependency: TaskId }
   /** The task cannot be retried, because of its workflow or its order among other tasks. */
   | { readonly code: 'retryRejected'; readonly taskId: TaskId; readonly reason: string }
-  /** The caller may retry the task, but may not cause `effect` (commands/retry-rights.ts). */
+  /** The caller may retry the task, but may not cause `effect` (commands/tasks/retry-rights.ts). */
   | { readonly code: 'retryDenied'; readonly taskId: TaskId; readonly effect: string }
   | {
       readonly code: 'signalRejected';

@@ -1,7 +1,7 @@
 /* The entries of the event log, which clients can follow and `quorate audit` shows. */
 
 import type { Revision } from './ids.js';
-import type { TaskState } from './model.js';
+import type { TaskState } from './task.js';
 import type { ClusterTime } from './time.js';
 
 /** Who did what to which entity. Never holds inputs, outputs or values of `env`. */

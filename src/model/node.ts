@@ -4,7 +4,7 @@
  */
 
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
-import type { NodeCrashes } from './node-crashes.js';
+import type { NodeCrashes } from './nodes/crashes.js';
 import type { Values } from './options/option.js';
 import type { TASK_ROWS } from './options/task.js';
 import type { ClusterTime, WallTime } from './time.js';
@@ -28,7 +28,10 @@ export interface Capabilities {
   readonly concurrency?: { readonly [handler: string]: number };
   /** Workers with the same variant probably accept the same tasks. */
   readonly variant?: string;
-  /** PREFETCH_FEATURE, and the release mark of our own workers (features.ts). Absent means none. */
+  /**
+   * PREFETCH_FEATURE, and the release mark of our own workers (worker-features.ts). Absent means
+   * none.
+   */
   readonly features?: readonly string[];
   /**
    * What tasks may use on this worker. If a list is missing, everything of that kind is allowed.

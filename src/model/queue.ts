@@ -1,12 +1,12 @@
 /*
  * Queues, their settings and their stored records. Every job is in one queue. Within that queue,
  * the job may belong to a *group*, such as a tenant. Both queues and groups can limit how many
- * tasks run at once, and how many start in a period (rate.ts).
+ * tasks run at once, and how many start in a period (rate-limit.ts).
  */
 
 import type { TaskId } from './ids.js';
-import type { TaskKind } from './kind.js';
 import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
+import type { TaskKind } from './tasks/kind.js';
 import type { ClusterTime } from './time.js';
 
 /** The queue of programs and containers that do not specify a queue. */

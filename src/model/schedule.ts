@@ -6,8 +6,8 @@
 
 import { type ClockSegment, toWallTime } from './dates.js';
 import type { Revision, ScheduleId, TaskId } from './ids.js';
-import type { FullSpec, Task } from './model.js';
-import { createSpec, optionsOf, withOptions } from './spec.js';
+import type { FullSpec, Task } from './task.js';
+import { createSpec, optionsOf, withOptions } from './tasks/spec.js';
 import type { ClusterTime, WallTime } from './time.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */

@@ -13,18 +13,18 @@
  * which only one instance at a time may write.
  */
 
-import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './addresses.js';
 import type { FileOrigin } from './application.js';
-import type { ManagersUse } from './cluster-managers.js';
 import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } from './ids.js';
-import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './model.js';
 import { SERVICE_ROWS } from './options/service.js';
-import type { ReplicaPlaces } from './places.js';
-import type { Probation } from './probation.js';
-import type { RolloutGate } from './rollout-gate.js';
-import type { RouteClaim, ServiceRoute } from './route.js';
 import type { SecretPins } from './secret.js';
-import { withOptions } from './spec.js';
+import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './services/addresses.js';
+import type { ManagersUse } from './services/managers-variable.js';
+import type { Probation } from './services/probation.js';
+import type { ReplicaPlaces } from './services/replica-places.js';
+import type { RolloutGate } from './services/rollout-gate.js';
+import type { RouteClaim, ServiceRoute } from './services/route.js';
+import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './task.js';
+import { withOptions } from './tasks/spec.js';
 import type { ClusterTime } from './time.js';
 import { isSoleWriter, volumesOf } from './volume.js';
 import { fromTemplate } from './workflow.js';
@@ -434,7 +434,7 @@ export interface Service extends ServiceSettings {
   /** The nodes on which the replicas belong, sorted by node. Missing until a replica is placed. */
   readonly places?: readonly ReplicaPlaces[];
   readonly referenceUpdate?: ReferenceUpdate;
-  /** Missing if the service has no route (queries/routes.ts). */
+  /** Missing if the service has no route (queries/services/routes.ts). */
   readonly routeClaims?: readonly RouteClaim[];
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];

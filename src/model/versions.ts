@@ -3,18 +3,18 @@
  * keeps the old behaviour until all managers know the new version, and the leader raises it.
  */
 
-import type { AttemptResult } from './model.js';
 import type { NodeSpec } from './node.js';
 import { versionsOf } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS } from './options/task.js';
+import type { AttemptResult } from './task.js';
 import type { ClusterTime } from './time.js';
 
 /**
  * The cluster version limits what may be written to the log and the records. It is part of the
  * replicated state, so all managers switch at the same entry. It never decreases. A build reads all
- * versions that it knows, and writes only what the current version allows (commands/versions.ts,
- * docs/decisions/membership.md).
+ * versions that it knows, and writes only what the current version allows
+ * (commands/cluster-version.ts, docs/decisions/membership.md).
  */
 export interface Versions {
   /** The release that has introduced each version, from OLDEST_VERSION to the newest known. */

@@ -6,7 +6,7 @@
 
 import { toLocalName } from './application.js';
 import type { NodeId } from './ids.js';
-import { NO_VOLUMES, type TaskSpecOptions } from './model.js';
+import { NO_VOLUMES, type TaskSpecOptions } from './task.js';
 import type { ClusterTime } from './time.js';
 
 export const MAX_VOLUMES = 1000;

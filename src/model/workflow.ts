@@ -7,8 +7,8 @@
  * that changes after the submit. A dependency has a *condition*, `on`, such as `succeeded`.
  */
 
-import type { AbortedStepsChoice } from './history.js';
 import type { TaskId } from './ids.js';
+import type { AbortedStepsChoice } from './steps/history.js';
 import {
   type ArrayRange,
   type Condition,
@@ -23,8 +23,8 @@ import {
   type TaskState,
   type TaskTemplate,
   type WorkflowSpec,
-} from './model.js';
-import { createSpec, withOptions } from './spec.js';
+} from './task.js';
+import { createSpec, withOptions } from './tasks/spec.js';
 import type { ClusterTime } from './time.js';
 
 export const MAX_WORKFLOW_TASKS = 20_000;

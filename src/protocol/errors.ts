@@ -1,4 +1,4 @@
-import { shareAcrossCopies } from '../model/shared-class.js';
+import { shareAcrossCopies } from '../model/util/shared-class.js';
 
 /** The stable error codes (RFC 9457). docs/reference/errors.md explains each. */
 export const API_ERRORS = {

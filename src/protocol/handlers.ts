@@ -4,8 +4,8 @@
  * gets, the types of its input and result, and the check of its input against a schema.
  */
 
-import type { TaskState } from '../model/model.js';
-import { shareAcrossCopies } from '../model/shared-class.js';
+import type { TaskState } from '../model/task.js';
+import { shareAcrossCopies } from '../model/util/shared-class.js';
 import type { TaskRequest } from './schemas/tasks.js';
 
 /** How a dependency has ended. */

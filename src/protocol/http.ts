@@ -1,13 +1,13 @@
 /** The schemas of each route's request and response. routes/ has the paths and roles. */
 
 import { type Static, type TSchema, Type } from 'typebox';
-import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
-import { ABORTED_STEPS_CHOICES } from '../model/history.js';
-import { NODE_ORDERS } from '../model/node-order.js';
+import { NODE_ORDERS } from '../model/nodes/sort-order.js';
 import { PENDING_REASONS, type PendingReason } from '../model/queue.js';
 import { INTERNAL, PREVIEW } from '../model/stability.js';
-import { CONDITIONS, FORMER_PENDING_FILTERS } from '../model/task-condition.js';
-import { UNDO_STATES } from '../model/undo.js';
+import { ABORTED_STEPS_CHOICES } from '../model/steps/history.js';
+import { UNDO_STATES } from '../model/steps/undo.js';
+import { CONDITIONS, FORMER_PENDING_FILTERS } from '../model/tasks/condition.js';
+import { FINGERPRINT_PATTERN } from '../model/tasks/error-groups.js';
 import * as backups from './backups/store-schemas.js';
 import * as volumeBackups from './backups/volume-schemas.js';
 import { MAX_BULK_IDS } from './routes/tasks.js';

@@ -1,4 +1,4 @@
-import { allows, type Rights } from '../model/permissions.js';
+import { allows, type Rights } from '../model/access/permissions.js';
 import { accessRoutes } from './routes/access.js';
 import { backupRoutes } from './routes/backups.js';
 import { channelRoutes } from './routes/channels.js';
@@ -98,7 +98,10 @@ export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<
 
 /** Set to 1 by a follower that forwards a request, so that it is not forwarded twice. */
 export const FORWARDED_HEADER = 'x-quorate-forwarded';
-/** In a forwarded request, how long the original caller can wait (manager/overload/patience.ts). */
+/**
+ * In a forwarded request, how long the original caller can wait
+ * (manager/overload/caller-timeouts.ts).
+ */
 export const PATIENCE_HEADER = 'x-quorate-patience';
 /** For how many milliseconds the caller will wait for the response to this request. */
 export const TIMEOUT_HEADER = 'x-quorate-timeout-ms';

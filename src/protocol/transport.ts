@@ -58,8 +58,8 @@ export interface WatchOptions {
 
 /**
  * The port through which clients, workers and followers call a manager. The real transport uses
- * HTTP (src/client/http-call.ts), and the simulation's transport has a faulty network. `address` is
- * a base URL such as http://127.0.0.1:7101. The methods never reject.
+ * HTTP (src/client/transport/http-call.ts), and the simulation's transport has a faulty network.
+ * `address` is a base URL such as http://127.0.0.1:7101. The methods never reject.
  */
 export interface Transport {
   /** @internal Whether HTTPS servers are verified with the system's CAs instead of a pinned CA. */

@@ -2,7 +2,7 @@
  * A request that its client has given up can still reach the leader later. So clients *stamp* each
  * write with two headers, by which the leader recognizes such a request and refuses it
  * (src/manager/api/handlers/late-writes.ts). The id of the call also lets the cluster recognize a
- * repeat whose first try has taken effect (model/call.ts). Both headers are optional.
+ * repeat whose first try has taken effect (model/repeated-call.ts). Both headers are optional.
  */
 
 import { QuorateError } from './errors.js';

@@ -1,13 +1,14 @@
 /*
  * Finds the node for one task during a scheduling pass (pass.ts). Most tasks can use any node on
- * which their requirements fit. But failures make tasks selective (cluster/queries/avoid.ts):
+ * which their requirements fit. But failures make tasks selective
+ * (cluster/queries/nodes/avoidance.ts):
  *
  * - A retried task prefers the nodes on which it has not failed, and may *exclude* some nodes.
  * - An *outlier* is a node on which a kind of task fails more often than elsewhere, for example
  *   because its disk is full. Such tasks prefer other nodes. An outlier still gets one of them now
  *   and then, so that the cluster notices when the node has recovered.
  * - During a rollout of workers, each task prefers one of the versions, and some exclude the new
- *   version (cluster/queries/probation.ts).
+ *   version (cluster/queries/services/probation.ts).
  *
  * A *class* consists of the tasks of one queue with the same requirements. A class or task that has
  * found no node is *parked*: it remembers the value of a clock that rises whenever a node gains
@@ -21,10 +22,10 @@ import {
   findNodesToTry,
   hasBetterNode,
   isPaced,
-} from '../cluster/queries/avoid.js';
-import { getLastAttemptHold } from '../cluster/queries/last-attempts.js';
+} from '../cluster/queries/nodes/avoidance.js';
+import { getLastAttemptHold } from '../cluster/queries/tasks/last-attempts.js';
 import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
-import type { Task, TaskSpec } from '../model/model.js';
+import type { Task, TaskSpec } from '../model/task.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import type { IndexedNode } from './nodes/node-group.js';
 import type { NodeQuery } from './nodes/node-index.js';

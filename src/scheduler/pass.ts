@@ -31,19 +31,22 @@
  * Rules: docs/reference/placement-rules.md.
  */
 
-import { getDeadline, isOnLastAttempt } from '../cluster/queries/last-attempts.js';
-import { awaitsNewVersion } from '../cluster/queries/probation.js';
+import { awaitsNewVersion } from '../cluster/queries/services/probation.js';
+import { getDeadline, isOnLastAttempt } from '../cluster/queries/tasks/last-attempts.js';
 import type {
   NodeEntry,
   QueueEntry,
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
-import { findQueue } from '../cluster/state/queues/queue-table.js';
 import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
+import { findQueue } from '../cluster/state/queues/table.js';
 import type { NodeId, TaskId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
+import type { TaskSpec } from '../model/task.js';
+import type { FirmReservation } from './capacity/firm-reservations.js';
+import type { FirstWriter } from './capacity/new-volume-jobs.js';
+import type { Reservation } from './capacity/reservations.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import { hasAttempts, NodeSearch } from './node-search.js';
 import type { IndexedNode } from './nodes/node-group.js';
@@ -53,9 +56,6 @@ import { ClassFeed } from './order/class-feed.js';
 import type { Bucket } from './order/class-index.js';
 import type { NextTask, TaskOrder } from './order/order.js';
 import type { PassContext } from './pass-context.js';
-import type { FirmReservation } from './room/firm-reservations.js';
-import type { FirstWriter } from './room/first-writers.js';
-import type { Reservation } from './room/reservations.js';
 
 export interface Placement {
   readonly taskId: TaskId;

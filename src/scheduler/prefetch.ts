@@ -5,7 +5,7 @@
  *
  * A prefetched task is an ordinary assignment with a mark. It counts in its node's load, so the
  * node has no free slot until all its prefetched tasks have started. The worker starts them in
- * order as slots become free, and hands back those that wait too long (worker/task/prefetched.ts).
+ * order as slots become free, and hands back those that wait too long (worker/tasks/prefetched.ts).
  *
  * The plan follows a complete scheduling pass, so no task that is left has a free slot anywhere. It
  * considers only the nodes that report a success in this very batch. It takes the next task from
@@ -19,9 +19,9 @@
  *   gives the slot to whichever task is next. A node also gets no more tasks if it could run a
  *   backlog that is waiting for a limit, a device, memory, or a handler's own concurrency.
  * - No task is prefetched while a less urgent task is due that could use one of the same nodes
- *   (less-urgent.ts).
+ *   (prefetch-priority.ts).
  * - If a chain of tasks has just overtaken a task, that task is not prefetched on the nodes that
- *   the chain may need next (chains.ts).
+ *   the chain may need next (prefetch-chains.ts).
  * - A node gets nothing while it has a job that would fail permanently if the worker crashed. A
  *   prefetched task starts before the previous task's result is stored, so if the prefetched task
  *   crashed the worker, that result would be lost.
@@ -36,35 +36,39 @@
  * docs/decisions/scheduling.md#prefetching.
  */
 
+import { isUnprovenFor } from '../cluster/queries/services/probation.js';
 import {
   acceptsPrefetched,
   canPrefetchOn,
   isPrefetchable,
   lacksOnlySlots,
   survivesLoss,
-} from '../cluster/queries/prefetch.js';
-import { isUnprovenFor } from '../cluster/queries/probation.js';
+} from '../cluster/queries/tasks/prefetch.js';
 import type {
   NodeEntry,
   NodeLoad,
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
-import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/fit.js';
+import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/nodes/placement.js';
 import { isPaused } from '../cluster/state/queues/paused.js';
-import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
+import { nextLimitOpensAt } from '../cluster/state/queues/table.js';
 import type { AssignedPair, Command } from '../model/command.js';
-import { handlerOf } from '../model/model.js';
-import { addToSum, getOrCreate } from '../model/multimap.js';
-import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS, type RunTime } from '../model/prefetch.js';
 import { schedulingQueueOf } from '../model/queue.js';
+import { handlerOf } from '../model/task.js';
+import {
+  MAX_PREFETCH_WAIT_MS,
+  MAX_PREFETCHED_TASKS,
+  type RunTime,
+} from '../model/tasks/prefetch.js';
 import type { ClusterTime } from '../model/time.js';
+import { addToSum, getOrCreate } from '../model/util/multimap.js';
+import { listReservedCapacity } from './capacity/reserved-capacity.js';
+import type { Offers } from './capacity/room-for-replicas.js';
 import { groupByRequirements } from './in-flight/new-tasks.js';
-import { LessUrgentWork } from './less-urgent.js';
 import { type NextTask, TaskOrder } from './order/order.js';
 import type { PassContext } from './pass-context.js';
-import type { Offers } from './room/offers.js';
-import { listReservedCapacity } from './room/reserved-capacity.js';
+import { LessUrgentWork } from './prefetch-priority.js';
 
 /**
  * A node gets only as many tasks as it is expected to start within this time, so that few tasks are
@@ -126,8 +130,8 @@ export class Prefetcher {
   ): AssignedPair[] {
     const { state, inFlight, firstWriters, chains } = this.#context;
     const { active } = state.queues;
-    // Jobs whose volumes do not exist yet (first-writers.ts) and replicas that could change nodes
-    // (offers.ts) wait for a free slot too, but the order does not list them.
+    // Jobs whose volumes do not exist yet (new-volume-jobs.ts) and replicas that could change nodes
+    // (room-for-replicas.ts) wait for a free slot too, but the order does not list them.
     const hasUnlistedWork = firstWriters.waiting.size > 0 || this.#offers.hasReplicas;
     if (active.size > MAX_CLASSES || hasUnlistedWork) return [];
 

@@ -1,10 +1,11 @@
 /*
  * The part of a pass's search for nodes (node-search.ts) that follows the rollouts of workers. The
- * rules are in cluster/queries/probation.ts. They may allow only one task at a time, so this class
- * also notes the tasks that are on their way to new workers, and that the state does not show yet.
+ * rules are in cluster/queries/services/probation.ts. They may allow only one task at a time, so
+ * this class also notes the tasks that are on their way to new workers, and that the state does not
+ * show yet.
  */
 
-import { listServiceWorkers } from '../cluster/queries/instance-workers.js';
+import { listServiceWorkers } from '../cluster/queries/services/instance-workers.js';
 import {
   findRolloutExclusion,
   findRolloutWorker,
@@ -12,12 +13,12 @@ import {
   getTallyKey,
   isPreferredInRollout,
   needsRouting,
-} from '../cluster/queries/probation.js';
-import { findStandbyVersion } from '../cluster/queries/standby-workers.js';
+} from '../cluster/queries/services/probation.js';
+import { findStandbyVersion } from '../cluster/queries/services/standby-workers.js';
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
-import { handlerOf } from '../model/model.js';
-import { addTo } from '../model/multimap.js';
 import type { Service } from '../model/service.js';
+import { handlerOf } from '../model/task.js';
+import { addTo } from '../model/util/multimap.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import type { IndexedNode } from './nodes/node-group.js';
 import type { NodeQuery } from './nodes/node-index.js';

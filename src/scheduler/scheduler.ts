@@ -22,10 +22,16 @@
 import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
+import type { TaskSpec } from '../model/task.js';
 import type { ClusterTime } from '../model/time.js';
-import { Chains } from './chains.js';
+import { FirmReservations, withReserved } from './capacity/firm-reservations.js';
+import { FirstWriters } from './capacity/new-volume-jobs.js';
+import { Preemptions } from './capacity/preemptions.js';
+import { planQuarantined } from './capacity/quarantine.js';
+import { ANY_GAIN, type Opening, Reservations } from './capacity/reservations.js';
+import { canExpire, isWholeNode, listReservedCapacity } from './capacity/reserved-capacity.js';
+import { Offers } from './capacity/room-for-replicas.js';
 import { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import { type IndexedNode, SLOTS } from './nodes/node-group.js';
@@ -36,13 +42,7 @@ import { TaskOrder } from './order/order.js';
 import { Pass, type Placement } from './pass.js';
 import type { PassContext } from './pass-context.js';
 import { Prefetcher } from './prefetch.js';
-import { FirmReservations, withReserved } from './room/firm-reservations.js';
-import { FirstWriters } from './room/first-writers.js';
-import { Offers } from './room/offers.js';
-import { Preemptions } from './room/preemptions.js';
-import { planQuarantined } from './room/quarantine.js';
-import { ANY_GAIN, type Opening, Reservations } from './room/reservations.js';
-import { canExpire, isWholeNode, listReservedCapacity } from './room/reserved-capacity.js';
+import { Chains } from './prefetch-chains.js';
 
 export interface SchedulerOptions {
   readonly inFlight?: InFlight | undefined;

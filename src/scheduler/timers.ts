@@ -1,6 +1,6 @@
-import { nextWaitEndsAt } from '../cluster/queries/due-waits.js';
-import { dueAt } from '../cluster/state/queue.js';
-import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
+import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.js';
+import { nextLimitOpensAt } from '../cluster/state/queues/table.js';
+import { dueAt } from '../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { ClusterTime } from '../model/time.js';
 

@@ -11,22 +11,22 @@
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
+import { MAX_JSON_DEPTH } from '../model/task.js';
+import {
+  type EncodedPayload,
+  MAX_INLINE_CHARS,
+  MAX_PAYLOAD_LENGTH,
+  type SerializedValue,
+} from '../model/tasks/payload.js';
+import { compressedBytes } from '../model/tasks/payload-size.js';
 import {
   parsePayload,
   RawNumber,
   stringifyJson,
   toBigInt,
   toRawNumber,
-} from '../model/json-numbers.js';
-import { MAX_JSON_DEPTH } from '../model/model.js';
-import {
-  type EncodedPayload,
-  MAX_INLINE_CHARS,
-  MAX_PAYLOAD_LENGTH,
-  type SerializedValue,
-} from '../model/payload.js';
-import { compressedBytes } from '../model/payload-size.js';
-import { shareAcrossCopies } from '../model/shared-class.js';
+} from '../model/util/json-numbers.js';
+import { shareAcrossCopies } from '../model/util/shared-class.js';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {

@@ -2,7 +2,7 @@
 import { mkdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
-import { createAddressPolicy } from '../client/learned-address.js';
+import { createAddressPolicy } from '../client/managers/learned-address.js';
 import { pinsCa } from '../protocol/token.js';
 import { tryParseObject, tryReadFile } from '../shared/try-read.js';
 import { findUserDirectory, requireUserDirectory } from '../shared/user-directories.js';

@@ -5,7 +5,7 @@ import type { FatalCode } from '../manager/peers/handshake.js';
 import type { ConfigError } from '../manager/shared/config.js';
 import type { FatalError } from '../manager/shared/fatal-error.js';
 import type { ListenError } from '../manager/shared/listen-error.js';
-import { OUTPUT_HEADING } from '../model/error-text.js';
+import { OUTPUT_HEADING } from '../model/tasks/error-text.js';
 import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import { sanitize } from './text.js';
 

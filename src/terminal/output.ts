@@ -1,9 +1,9 @@
 /** Writes to the terminal: results to stdout, messages to stderr. */
 
 import { styleText } from 'node:util';
-import { formatCount } from '../model/counts.js';
-import { stringifyJson } from '../model/json-numbers.js';
+import { formatCount } from '../model/text/counts.js';
 import type { WallTime } from '../model/time.js';
+import { stringifyJson } from '../model/util/json-numbers.js';
 import { EXIT, formatErrorMessage } from './exit.js';
 
 type Style = Parameters<typeof styleText>[0];
@@ -133,9 +133,9 @@ export const colorizeState = (state: string): string => {
   return style === undefined ? state : colorize(process.stdout, style, state);
 };
 
-export { formatBytes } from '../model/bytes.js';
-export { formatCount } from '../model/counts.js';
-export { formatDuration } from '../model/durations.js';
+export { formatBytes } from '../model/text/bytes.js';
+export { formatCount } from '../model/text/counts.js';
+export { formatDuration } from '../model/text/durations.js';
 
 export function formatMemory(miB: number): string {
   return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${formatCount(miB)} MiB`;

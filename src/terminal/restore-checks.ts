@@ -1,7 +1,7 @@
 /** What an operator must check in a restored cluster, however it was restored. */
 
-import { type AtMostOnceCounts, RESTORE_REASON } from '../model/attempts.js';
-import { pluralize } from '../model/counts.js';
+import { type AtMostOnceCounts, RESTORE_REASON } from '../model/tasks/attempts.js';
+import { pluralize } from '../model/text/counts.js';
 
 /** This does not apply to an independent copy, which gets new tokens and a new recovery key. */
 export const LOST_CHANGES_CHECK =

@@ -14,8 +14,8 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
-import { createHttpTransport } from '../client/http-call.js';
-import type { Redirect } from '../client/pool.js';
+import { createHttpTransport } from '../client/transport/http-call.js';
+import type { Redirect } from '../client/transport/pool.js';
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import { saveContext, type Tunnel } from './contexts.js';

@@ -1,7 +1,7 @@
 /** Reads the token of a command, and writes new tokens into files. */
 import { closeSync, existsSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
-import type { Redirect } from '../client/pool.js';
+import type { Redirect } from '../client/transport/pool.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 import { needsTls, parseToken } from '../protocol/token.js';
 import { UsageError } from './exit.js';

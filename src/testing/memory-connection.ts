@@ -1,4 +1,4 @@
-import { LocalTransport } from '../client/local-transport.js';
+import { LocalTransport } from '../client/transport/local.js';
 import type { ManagerRequest, Socket } from '../protocol/worker-messages.js';
 import type { ConnectionPort, HeartbeatConfig } from '../worker/connection/port.js';
 import { ADDRESS, type MemoryManager } from './memory-manager.js';

@@ -9,7 +9,7 @@ import { checkOptions } from '../client/check-options.js';
 import { parseDurationOption } from '../client/duration.js';
 import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
 import { nodeId, session } from '../model/ids.js';
-import { NO_RESULT } from '../model/model.js';
+import { NO_RESULT } from '../model/task.js';
 import { QuorateError } from '../protocol/errors.js';
 import type {
   ChildrenOptions,

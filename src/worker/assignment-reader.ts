@@ -8,7 +8,7 @@
  * waits for a slot, so the worker can still *hand it back* to the leader.
  */
 
-import type { ApplicationHosts } from '../model/addresses.js';
+import type { ApplicationHosts } from '../model/services/addresses.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
 import { type Clock, pause } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
@@ -19,7 +19,7 @@ import {
   type ConnectionPort,
   describeFailure,
 } from './connection/port.js';
-import type { Attempts } from './task/attempts.js';
+import type { Attempts } from './tasks/attempts.js';
 import {
   type FinishedEpochs,
   isOlder,
@@ -27,9 +27,9 @@ import {
   reconcile,
   type StateUpdate,
   type StateVersion,
-} from './task/reconcile.js';
-import type { ReportsEnd } from './task/report-sender.js';
-import type { Outbox } from './task/reports.js';
+} from './tasks/reconcile.js';
+import type { ReportsEnd } from './tasks/report-sender.js';
+import type { Outbox } from './tasks/reports.js';
 import type { Volumes } from './volumes/volumes.js';
 
 /** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */

@@ -15,8 +15,8 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { createOwnDirectory } from '../../system/root-directory.js';
-import { callUnverified, clusterDigest } from '../client/fetch-ca.js';
-import { isLeaderResponse } from '../client/response.js';
+import { callUnverified, clusterDigest } from '../client/access/fetch-ca.js';
+import { isLeaderResponse } from '../client/transport/response.js';
 import { fromProblem, QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
 import type { RequestResult } from '../protocol/transport.js';

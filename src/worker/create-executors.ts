@@ -1,7 +1,7 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isWindows } from '../../system/platform.js';
-import { isLoopback } from '../client/loopback.js';
+import { isLoopback } from '../client/transport/loopback.js';
 import type { Capabilities } from '../model/node.js';
 import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
 import type { Clock } from '../shared/clock.js';
@@ -20,7 +20,7 @@ import { parseDurationOption, type WorkerOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
 import type { Devices } from './resources/devices.js';
-import type { Executors } from './task/launch.js';
+import type { Executors } from './tasks/launch.js';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {

@@ -1,5 +1,5 @@
-export { AddressError } from '../client/check-addresses.js';
-export type { Resources } from '../model/model.js';
+export { AddressError } from '../client/managers/check-addresses.js';
+export type { Resources } from '../model/task.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
@@ -45,5 +45,5 @@ export {
   withMiddleware,
 } from './executors/handler/middleware.js';
 export type { WorkerCloseOptions, WorkerOptions } from './options.js';
-export type { FailedEvent, SucceededEvent, WorkerEvents, WorkerListener } from './task/events.js';
+export type { FailedEvent, SucceededEvent, WorkerEvents, WorkerListener } from './tasks/events.js';
 export { Worker, type WorkerStats } from './worker.js';

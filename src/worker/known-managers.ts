@@ -13,10 +13,10 @@
 
 import { readFileSync } from 'node:fs';
 import { replaceFileSync } from '../../storage/files.js';
-import { callUnverified, clusterDigest } from '../client/fetch-ca.js';
-import { createAddressPolicy } from '../client/learned-address.js';
-import { isLeaderResponse } from '../client/response.js';
-import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
+import { callUnverified, clusterDigest } from '../client/access/fetch-ca.js';
+import { createAddressPolicy } from '../client/managers/learned-address.js';
+import { isLeaderResponse } from '../client/transport/response.js';
+import { type ClusterRef, compareClusters } from '../protocol/cluster-timeline.js';
 import { hasSystemCa, parseToken } from '../protocol/token.js';
 import type { RequestResult } from '../protocol/transport.js';
 import { type Clock, pause } from '../shared/clock.js';

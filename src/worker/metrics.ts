@@ -9,10 +9,10 @@ import { problem } from '../protocol/errors.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import { packageVersion } from '../shared/package.js';
 import type { WorkerSession } from './session.js';
-import type { Attempts } from './task/attempts.js';
-import type { TaskLogs } from './task/logs.js';
-import type { MeasuredAttempt, TaskMeter } from './task/task-meter.js';
 import { addTaskMetrics } from './task-metrics.js';
+import type { Attempts } from './tasks/attempts.js';
+import type { TaskLogs } from './tasks/logs.js';
+import type { MeasuredAttempt, TaskMeter } from './tasks/meter.js';
 
 export interface WorkerMetricsOptions {
   readonly listen: Endpoint;

@@ -3,7 +3,7 @@
  * which resources it has. Whenever one of these facts changes, the worker registers again.
  */
 
-import type { Resources } from '../model/model.js';
+import type { Resources } from '../model/task.js';
 import type { ExecutorSet } from './create-executors.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { WorkerIdentity } from './identity.js';

@@ -1,6 +1,6 @@
-import { RELEASE_MARK } from '../model/features.js';
 import type { Capabilities } from '../model/node.js';
-import { PREFETCH_FEATURE } from '../model/prefetch.js';
+import { PREFETCH_FEATURE } from '../model/tasks/prefetch.js';
+import { RELEASE_MARK } from '../model/worker-features.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Clock, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
@@ -8,7 +8,7 @@ import { listAllowed } from './create-executors.js';
 import { createHandlers } from './create-handlers.js';
 import { refuseBatchesOfOne, warnOfShortBatches } from './executors/handler/batches/slots.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
-import type { HandlerSet, HandlerSets } from './executors/handler/sets.js';
+import type { HandlerSet, HandlerSets } from './executors/handler/handler-sets.js';
 import {
   type HandlerOptions,
   parseCloseOptions,
@@ -16,7 +16,7 @@ import {
   type WorkerCloseOptions,
   type WorkerOptions,
 } from './options.js';
-import type { Attempts } from './task/attempts.js';
+import type { Attempts } from './tasks/attempts.js';
 
 /** How long a worker waits for assignments of work that it no longer offers. */
 export const LAST_ASSIGNMENTS_MS = 2000;

@@ -1,8 +1,8 @@
 import { isIP, isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.js';
-import { parseDurationMs } from '../model/durations.js';
-import type { Resources } from '../model/model.js';
-import type { NodeUsage } from '../model/node-usage.js';
+import type { NodeUsage } from '../model/nodes/usage.js';
+import type { Resources } from '../model/task.js';
+import { parseDurationMs } from '../model/text/durations.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Clock } from '../shared/clock.js';
 import type { Endpoint } from '../shared/endpoint.js';
@@ -13,7 +13,7 @@ import type { ConnectionPort } from './connection/port.js';
 import type { ContainerPolicy } from './executors/docker/policy.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';
-import type { Executors } from './task/launch.js';
+import type { Executors } from './tasks/launch.js';
 import type { VolumeShare } from './volumes/volume-locks.js';
 import type { VolumeStore } from './volumes/volume-store.js';
 

@@ -12,7 +12,7 @@
  */
 
 import { resolve } from 'node:path';
-import type { Resources } from '../model/model.js';
+import type { Resources } from '../model/task.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { type Logger, toLogger, withCurrentFields } from '../shared/logger.js';
 import { type Random, systemRandom } from '../shared/random.js';
@@ -23,13 +23,13 @@ import { createHandlers, getDefaultSlots } from './create-handlers.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { Executor } from './executors/executor.js';
 import type { HandlerInfo } from './executors/handler/describe.js';
-import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
+import { type HandlerSet, HandlerSets } from './executors/handler/handler-sets.js';
 import { createIdentity, type WorkerIdentity } from './identity.js';
 import { KnownManagers } from './known-managers.js';
 import type { MetricsServer } from './metrics.js';
 import { describeNode, type NodeFacts } from './node-spec.js';
 import { OfferedHandlers } from './offered-handlers.js';
-import { DeviceClaims } from './resources/claims.js';
+import { DeviceClaims } from './resources/device-claims.js';
 import { Devices } from './resources/devices.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
 import type { Secrets } from './resources/secrets.js';
@@ -39,15 +39,15 @@ import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js
 import { ReplacementWait } from './services/replacements.js';
 import { WorkerSession } from './session.js';
 import { createUsageReporter, openVolumes, resolveCapacity, type Startup } from './startup.js';
-import { Attempts } from './task/attempts.js';
-import { WorkerEmitter } from './task/events.js';
-import type { Executors } from './task/launch.js';
-import { TaskLogs } from './task/logs.js';
-import { OutputPrinter } from './task/output-printer.js';
-import { Outbox } from './task/reports.js';
-import { ResultCache } from './task/result-cache.js';
-import { prepareStdout } from './task/stdout-relay.js';
-import { TaskMeter } from './task/task-meter.js';
+import { Attempts } from './tasks/attempts.js';
+import { WorkerEmitter } from './tasks/events.js';
+import type { Executors } from './tasks/launch.js';
+import { TaskLogs } from './tasks/logs.js';
+import { TaskMeter } from './tasks/meter.js';
+import { OutputPrinter } from './tasks/output-printer.js';
+import { Outbox } from './tasks/reports.js';
+import { ResultCache } from './tasks/result-cache.js';
+import { prepareStdout } from './tasks/stdout-relay.js';
 import type { VolumeShare } from './volumes/volume-locks.js';
 import { Volumes } from './volumes/volumes.js';
 

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { tryReadFile } from '../shared/try-read.js';
-import { SecretMask } from './executors/mask.js';
+import { SecretMask } from './executors/secret-mask.js';
 import { FILES_VARIABLE } from './resources/attempt-resources.js';
 import { recoverSecrets } from './resources/resolve-run.js';
 

@@ -28,11 +28,11 @@
  * Reasons: docs/decisions/failover.md#sessions-outlive-their-leader.
  */
 
-import type { Resources } from '../model/model.js';
+import type { Resources } from '../model/task.js';
+import type { ClusterRef } from '../protocol/cluster-timeline.js';
 import { isPermanent, type Problem, QuorateError } from '../protocol/errors.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { RegisterResponse } from '../protocol/schemas/workers.js';
-import type { ClusterRef } from '../protocol/timeline.js';
 import { type Clock, pause, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { jitter } from '../shared/random.js';
@@ -42,15 +42,15 @@ import {
   type AssignmentsEnd,
 } from './assignment-reader.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort, describeFailure } from './connection/port.js';
-import type { Attempts } from './task/attempts.js';
-import { FinishedEpochs } from './task/reconcile.js';
+import type { Attempts } from './tasks/attempts.js';
+import { FinishedEpochs } from './tasks/reconcile.js';
 import {
   MAX_REPORT_BYTES,
   MAX_REPORT_ITEMS,
   ReportSender,
   type ReportStats,
-} from './task/report-sender.js';
-import type { Outbox } from './task/reports.js';
+} from './tasks/report-sender.js';
+import type { Outbox } from './tasks/reports.js';
 import type { UsageReporter } from './usage.js';
 import type { Volumes } from './volumes/volumes.js';
 

@@ -1,6 +1,6 @@
 /** What a worker finds and opens on its machine before it registers. */
 
-import type { Resources } from '../model/model.js';
+import type { Resources } from '../model/task.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
@@ -16,7 +16,7 @@ import type { Devices } from './resources/devices.js';
 import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import { createMeter } from './resources/meter.js';
 import { Secrets } from './resources/secrets.js';
-import type { TaskMeter } from './task/task-meter.js';
+import type { TaskMeter } from './tasks/meter.js';
 import { UsageReporter } from './usage.js';
 import type { VolumeStore } from './volumes/volume-store.js';
 import { type Volumes, VolumesLockedError } from './volumes/volumes.js';

@@ -2,8 +2,8 @@
  * The metrics for the CPU and memory of running tasks. Their labels never have the id of a task.
  */
 import type { MetricsPage, Sample } from '../metrics/page.js';
-import { getOwner } from './task/attempt.js';
-import type { MeasuredAttempt } from './task/task-meter.js';
+import { getOwner } from './tasks/attempt.js';
+import type { MeasuredAttempt } from './tasks/meter.js';
 
 const MIB = 2 ** 20;
 

@@ -3,7 +3,7 @@
  * stops them.
  */
 
-import { parseAddresses } from '../client/check-addresses.js';
+import { parseAddresses } from '../client/managers/check-addresses.js';
 import { QuorateError } from '../protocol/errors.js';
 import { needsTls } from '../protocol/token.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
@@ -13,8 +13,8 @@ import { WorkerLifecycle } from './lifecycle.js';
 import { checkWorkerOptions, type WorkerCloseOptions, type WorkerOptions } from './options.js';
 import { MAX_SLOTS, type WorkerParts } from './parts.js';
 import type { SessionStats } from './session.js';
-import type { AttemptStats } from './task/attempt-counts.js';
-import type { WorkerEvents, WorkerListener } from './task/events.js';
+import type { AttemptStats } from './tasks/attempt-counts.js';
+import type { WorkerEvents, WorkerListener } from './tasks/events.js';
 
 /**
  * Counters since the worker started: its attempts by outcome, its registrations and its reports.

@@ -9,7 +9,7 @@ import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Page } from 'playwright-core';
-import { freePort } from '../../src/cli/lib/children.js';
+import { freePort } from '../../src/cli/lib/processes/children.js';
 import { environmentFor, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
 import t, { type Test } from '../exact-tap.js';

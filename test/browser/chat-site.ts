@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { Browser, Page } from 'playwright-core';
-import { freePort } from '../../src/cli/lib/children.js';
+import { freePort } from '../../src/cli/lib/processes/children.js';
 import { temporary, waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
 import { openPage } from './browser.js';

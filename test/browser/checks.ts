@@ -53,7 +53,7 @@ export const listParts: ListParts = () => [
       'docs/guides/ai-agents.md',
       'docs/guides/streams.md',
       'src/client/stream.ts',
-      'src/cli/lib/print-stream.ts',
+      'src/cli/lib/tasks/print-stream.ts',
       'src/dashboard/views/tasks/stream.tsx',
       'src/worker/executors/handler/steps',
     ],

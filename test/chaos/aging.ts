@@ -14,7 +14,7 @@ import { join, resolve } from 'node:path';
 import { finished } from 'node:stream/promises';
 import { pathToFileURL } from 'node:url';
 import { plus } from '../../raft/ids.js';
-import { openStopped } from '../../src/manager/bootstrap/stopped.js';
+import { openStopped } from '../../src/manager/bootstrap/stopped-manager.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { defineHandlers } from '../../src/worker/index.js';
 import { packageRoot } from '../support/package-root.js';

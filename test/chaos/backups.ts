@@ -1,9 +1,9 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort } from '../../src/cli/lib/children.js';
-import { download } from '../../src/client/http-call.js';
+import { freePort } from '../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../src/client/index.js';
+import { download } from '../../src/client/transport/http-call.js';
 import { openBackup, saveBackup } from '../../src/manager/backups/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';

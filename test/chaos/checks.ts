@@ -56,14 +56,14 @@ export const listParts: ListParts = (size) => [
       {
         name: 'programs',
         what: 'Random programs are ended in random ways. No process is left, and each result is reported correctly.',
-        guards: ['src/worker/executors/exec', 'src/worker/task', 'src/worker/resources'],
+        guards: ['src/worker/executors/exec', 'src/worker/tasks', 'src/worker/resources'],
         command: runProgram('chaos/programs', size(80, 500)),
         fuzzing: { minutes: 1, seedsPerRound: 1 },
       },
       {
         name: 'containers',
         what: 'Tasks run in containers while their worker and their engine are killed. No container is left, and none runs twice under one epoch.',
-        guards: ['src/worker/executors/docker', 'src/worker/task'],
+        guards: ['src/worker/executors/docker', 'src/worker/tasks'],
         command: runProgram('chaos/containers', size(200, 1000)),
         fuzzing: { minutes: 1, seedsPerRound: 1 },
         tools: [...DOCKER],

@@ -2,7 +2,7 @@ import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { createHttpTransport } from '../../src/client/http-call.js';
+import { createHttpTransport } from '../../src/client/transport/http-call.js';
 import type { Transport } from '../../src/protocol/transport.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction, type Random } from '../../src/shared/random.js';

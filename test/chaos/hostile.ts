@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/children.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
 import { encodeFrameHeader, FRAME_TYPES, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
 import { LocalCluster } from '../support/local-cluster.js';

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { type ConnectionOptions, connect } from 'node:tls';
-import { createTrust } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/access/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 
 /**

@@ -8,7 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { Child } from '../../src/cli/lib/children.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { CANNOT_RUN } from '../checks/part.js';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
-import { KEY_PARAMETER, keyHeader } from '../../src/protocol/pages.js';
+import { KEY_PARAMETER, keyHeader } from '../../src/protocol/dashboard-pages.js';
 import { routes } from '../../src/protocol/routes.js';
 import { loginHeader } from '../../src/protocol/token.js';
 import { packageRoot } from '../support/package-root.js';

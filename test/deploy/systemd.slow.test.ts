@@ -7,7 +7,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { serviceManager } from '../../src/cli/lib/sd-notify.js';
+import { serviceManager } from '../../src/cli/lib/processes/sd-notify.js';
 import { startCli } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import { COMMANDS, overview } from '../../src/cli/commands.js';
-import { listFlags } from '../../src/cli/lib/option-flags.js';
+import { listFlags } from '../../src/cli/lib/flags/from-options.js';
 import { program } from '../../src/cli/program.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
 import { createOpenApi } from '../../src/protocol/openapi.js';

@@ -6,7 +6,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { formatExit } from '../../src/cli/lib/children.js';
+import { formatExit } from '../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { Test } from '../exact-tap.js';

@@ -1,7 +1,7 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest, type RequestOptions } from 'node:https';
 import { buffer } from 'node:stream/consumers';
-import { createTrust } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/access/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 import type { LocalCluster } from '../support/local-cluster.js';
 

@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import type { TLSSocket } from 'node:tls';
 import { promisify } from 'node:util';
-import { freePort } from '../../src/cli/lib/children.js';
+import { freePort } from '../../src/cli/lib/processes/children.js';
 import type { NetworkNode } from '../engine/network-node.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../support/local-cluster.js';

@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { freePort } from '../../src/cli/lib/children.js';
+import { freePort } from '../../src/cli/lib/processes/children.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../support/local-cluster.js';
 import { packageRoot } from '../support/package-root.js';

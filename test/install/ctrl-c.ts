@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { must } from '../../src/model/invariant.js';
+import { must } from '../../src/model/util/invariant.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
 

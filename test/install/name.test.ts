@@ -3,7 +3,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createWheel } from '../../src/build/wheel.js';
-import { formatOwnCommand } from '../../src/cli/lib/lifetime.js';
+import { formatOwnCommand } from '../../src/cli/lib/processes/lifetime.js';
 import { temporary } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';

@@ -15,7 +15,7 @@ import { once } from 'node:events';
 import { appendFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { callUnverified } from '../../src/client/fetch-ca.js';
+import { callUnverified } from '../../src/client/access/fetch-ca.js';
 import { QuorateClient } from '../../src/index.js';
 import t, { type Test } from '../exact-tap.js';
 import { containing } from '../pattern.js';

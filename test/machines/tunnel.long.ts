@@ -10,7 +10,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { KEY_PARAMETER, keyHeader } from '../../src/protocol/pages.js';
+import { KEY_PARAMETER, keyHeader } from '../../src/protocol/dashboard-pages.js';
 import { routes } from '../../src/protocol/routes.js';
 import { loginHeader } from '../../src/protocol/token.js';
 import { saveLogin } from '../../src/terminal/ssh-tunnel.js';

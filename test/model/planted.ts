@@ -152,7 +152,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A35: a configuration is in effect when it is committed, not when it is appended.
   'late-configuration': [
     {
-      file: 'history.js',
+      file: 'membership-history.js',
       find: 'state.configurations.push({ index, configuration });\n    applyNewest(state);',
       replace: 'state.configurations.push({ index, configuration });',
     },
@@ -166,7 +166,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A36: a configuration that was truncated from the log stays in effect.
   'kept-configuration': [
     {
-      file: 'history.js',
+      file: 'membership-history.js',
       find: 'configurations.pop();\n    applyNewest(state);',
       replace: 'configurations.pop();',
     },
@@ -182,14 +182,14 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper section 6: the next change begins before the one before is committed.
   'two-changes': [
     {
-      file: 'change.js',
+      file: 'membership-change.js',
       find: 'configuration.outgoing !== null || index > commit',
       replace: 'configuration.outgoing !== null',
     },
   ],
   // Trap A34: a new leader accepts a change before it knows the commit index.
   'early-change': [
-    { file: 'change.js', find: 'if (commit < role.noopIndex)', replace: 'if (false)' },
+    { file: 'membership-change.js', find: 'if (commit < role.noopIndex)', replace: 'if (false)' },
   ],
   // No joint configuration at all: straight to the new one.
   'no-joint': [

@@ -21,7 +21,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'throughput-of-all-teams',
     'a token that is limited to queues gets the chart of all queues',
-    'src/manager/api/handlers/queues.ts',
+    'src/manager/api/handlers/queues/queues.ts',
     'queue === undefined ? scopeOf(caller) : [queue]',
     'queue === undefined ? scopeOf(null) : [queue]',
     unit('the chart of a team has only its queues'),
@@ -29,7 +29,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'gap-as-zero',
     'the history shows a queue that it has left out as idle',
-    'src/manager/shared/queue-figures.ts',
+    'src/manager/shared/queues/figures.ts',
     'this.#others === null ? IDLE : null',
     'IDLE',
     unit('an old interval keeps the queues with the largest backlog'),
@@ -45,7 +45,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'retry-of-all-groups',
     'the retry of an error group takes every failed task',
-    'src/manager/api/handlers/tasks.ts',
+    'src/manager/api/handlers/tasks/tasks.ts',
     'fingerprint: query.fingerprint,',
     '',
     unit('groups are summed over pages'),
@@ -53,7 +53,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'ended-twice',
     'finished tasks are counted again in every period',
-    'src/manager/shared/queue-recorder.ts',
+    'src/manager/shared/queues/recorder.ts',
     '    this.#open = new Bucket();',
     '',
     unit('finished tasks are counted per minute'),

@@ -5,7 +5,7 @@ export const EXCLUSIVE: readonly Mutant[] = [
   mutant(
     'lease-renewed-without-quorum',
     'a deposed leader renews leases',
-    'src/manager/api/handlers/workers.ts',
+    'src/manager/api/handlers/nodes/workers.ts',
     "await replica.read('control');\n      const leadership = requireLeadership(replica);\n      const node = requireNodeOfToken",
     'const leadership = requireLeadership(replica);\n      const node = requireNodeOfToken',
     unit('a leader without its quorum renews no lease'),
@@ -21,7 +21,7 @@ export const EXCLUSIVE: readonly Mutant[] = [
   mutant(
     'force-skips-the-lease',
     'cancel --force ends an exclusive task at once',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/tasks/finish.ts',
     "abandonAttempt(context, task, 'cancelled', null);",
     "endAttempt(context, task, 'cancelled', null, null);",
     unit('an exclusive attempt without proof of its end'),

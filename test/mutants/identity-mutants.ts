@@ -6,10 +6,10 @@ import { type Mutant, mutant, sim, unit } from './mutant.js';
  */
 
 const DECIDE = 'src/manager/bootstrap/decide.ts';
-const REQUESTS = 'src/manager/members/requests.ts';
-const RECONCILE = 'src/manager/members/reconcile.ts';
+const REQUESTS = 'src/manager/membership/requests.ts';
+const RECONCILE = 'src/manager/membership/reconcile.ts';
 const CHECK_PEER = 'src/manager/peers/check-peer.ts';
-const STARTS = 'src/manager/peers/starts.ts';
+const STARTS = 'src/manager/peers/copied-disks.ts';
 
 const founding: readonly Mutant[] = [
   mutant(

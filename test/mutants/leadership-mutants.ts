@@ -37,7 +37,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'heard-in-the-future',
     'a heartbeat read after a stall, before the stall is detected, extends a lease by the length of the stall',
-    'src/manager/leadership/liveness.ts',
+    'src/manager/leadership/nodes/liveness.ts',
     'if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;',
     'if (lease.lastSeenAt > leaseTime) break;',
     unit('liveness: a node that dies after a stall of the leader is lost in the usual time'),
@@ -61,7 +61,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'verdict-given-once',
     'a node whose loss could not be written is never declared lost',
-    'src/manager/leadership/liveness.ts',
+    'src/manager/leadership/nodes/liveness.ts',
     'declaration.retryAt = this.#toLeaseTime(nowMs) + RETRY_MS;',
     'declaration.retryAt = Number.POSITIVE_INFINITY;',
     unit('a decision that cannot be written is retried for as long as the leader leads'),
@@ -98,7 +98,7 @@ export const LEADERSHIP: readonly Mutant[] = [
         replace: '((call: () => void) => call())(() => {',
       },
       {
-        file: 'src/manager/replica/leader-role.ts',
+        file: 'src/manager/replica/leader/role.ts',
         find: 'onStall(lateMs,',
         replace: 'onStall(0,',
       },
@@ -108,7 +108,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'strangers-named-silent',
     'after two elections in a row, nodes that are still looking for the leader have half a lease',
-    'src/manager/leadership/liveness.ts',
+    'src/manager/leadership/nodes/liveness.ts',
     'if (lease.seenByLeader || lease.wasSilent) sessions.push',
     'if (lease.session > 0) sessions.push',
     unit('liveness: a new leader grants a full lease'),

@@ -18,7 +18,7 @@ const membership: readonly Mutant[] = [
     why: 'A35: a configuration takes effect when it is committed, not when it is appended',
     edits: [
       {
-        file: 'raft/history.ts',
+        file: 'raft/membership-history.ts',
         find: '  state.configurations.push({ index, configuration });\n  applyNewest(state);\n',
         replace: '  state.configurations.push({ index, configuration });\n',
       },
@@ -55,7 +55,7 @@ const membership: readonly Mutant[] = [
   mutant(
     'joint-left-before-commit',
     'A38: the joint state is left before its entry is committed by both majorities',
-    'raft/change.ts',
+    'raft/membership-change.ts',
     'if (index > state.commit || leader.transferTo !== NO_SERVER) return;',
     'if ((index > state.commit && configuration.outgoing === null) || leader.transferTo !== NO_SERVER) return;',
     unit('A38 '),
@@ -72,7 +72,7 @@ const membership: readonly Mutant[] = [
   mutant(
     'truncation-does-not-restore',
     'R6: a configuration stays in effect after its entry is truncated',
-    'raft/history.ts',
+    'raft/membership-history.ts',
     'configurations.pop();\n  applyNewest(state);\n',
     'configurations.pop();\n',
     unit('6 truncating the log restores the previous configuration'),
@@ -81,7 +81,7 @@ const membership: readonly Mutant[] = [
   mutant(
     'removed-leader-stays',
     'A41: a leader appends the configuration that removes it, and keeps leading',
-    'raft/change.ts',
+    'raft/membership-change.ts',
     'if (configuration.voters.includes(state.id))\n      appendConfiguration',
     'if (state.term > 0) appendConfiguration',
     unit('A41 a leader that is not in the new configuration'),
@@ -90,7 +90,7 @@ const membership: readonly Mutant[] = [
   mutant(
     'second-change-while-one-is-under-way',
     'section 6: a change is accepted before the previous one is committed',
-    'raft/change.ts',
+    'raft/membership-change.ts',
     'if (configuration.outgoing !== null || index > commit)\n    return',
     'if (index < 0) return',
     unit('6 an impossible change is refused with a reason'),
@@ -98,7 +98,7 @@ const membership: readonly Mutant[] = [
   mutant(
     'change-before-an-entry-of-the-term',
     'A34: a new leader accepts a change before it knows the commit index',
-    'raft/change.ts',
+    'raft/membership-change.ts',
     'if (commit < role.noopIndex)\n    return',
     'if (commit < 0) return',
     unit('6 an impossible change is refused with a reason'),
@@ -115,7 +115,7 @@ const membership: readonly Mutant[] = [
   mutant(
     'voter-before-it-has-caught-up',
     'thesis 4.2.1: a new server is made a voter while the others would have to wait for it',
-    'raft/change.ts',
+    'raft/membership-change.ts',
     'configuration.next !== null && allCaughtUp(state, leader, configuration.next.voters)',
     'configuration.next !== null',
     unit('6, thesis 4.2.1: a new voter is a learner until it has caught up'),

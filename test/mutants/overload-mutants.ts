@@ -20,7 +20,7 @@ export const OVERLOAD: readonly Mutant[] = [
   mutant(
     'deposed-leader-resumes',
     'a leader without a quorum tells a worker which attempts to stop',
-    'src/manager/api/handlers/registration.ts',
+    'src/manager/api/handlers/nodes/registration.ts',
     "to stop.\n  await replica.read('control');",
     'to stop.',
     unit('a leader without a quorum resumes no session'),

@@ -1,9 +1,9 @@
 import { type Mutant, mutant, unit } from './mutant.js';
 
-const BLAME = 'src/cluster/commands/blame.ts';
+const BLAME = 'src/cluster/commands/tasks/failure-blame.ts';
 const SIMULATION = unit('probation runs no job more often than its rules allow');
 
-const MODEL = 'src/model/probation.ts';
+const MODEL = 'src/model/services/probation.ts';
 
 /** Bugs that make probation repeat a job that must not be repeated, or misjudge a release. */
 export const PROBATION: readonly Mutant[] = [

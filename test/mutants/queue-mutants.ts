@@ -5,7 +5,7 @@ export const QUEUES: readonly Mutant[] = [
   mutant(
     'starts-charged-half',
     'a rate limit allows twice its rate',
-    'src/model/rate.ts',
+    'src/model/queues/rate-limit.ts',
     'return { level, at: nowMs };',
     'return { level: level - limit.per / 2, at: nowMs };',
     sim('storm', 20, 'limits'),
@@ -13,7 +13,7 @@ export const QUEUES: readonly Mutant[] = [
   mutant(
     'ordered-is-ignored',
     'the setting ordered is accepted and lost',
-    'src/cluster/commands/queues.ts',
+    'src/cluster/commands/queues/settings.ts',
     'queue.settings = next;',
     'queue.settings = next = next.ordered ? { ...next, ordered: false } : next;',
     sim('storm', 20, 'order'),

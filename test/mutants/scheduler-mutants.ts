@@ -21,7 +21,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'backfill-without-a-bound',
     'tasks backfill although nothing says when the holder could start',
-    'src/scheduler/room/reservations.ts',
+    'src/scheduler/capacity/reservations.ts',
     'Number.isFinite(fitsAt) && latestEnd',
     'latestEnd',
     unit('a large task starts next'),
@@ -29,7 +29,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'preemption-among-equals',
     'a job is stopped for one of its own priority',
-    'src/cluster/queries/preemption.ts',
+    'src/cluster/queries/tasks/preemption.ts',
     'options.priority < rankOf',
     'options.priority <= rankOf',
     unit('a preemption that is out of date stops nothing'),
@@ -37,7 +37,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'freed-room-for-anybody',
     'other tasks start in the room of a victim',
-    'src/scheduler/room/firm-reservations.ts',
+    'src/scheduler/capacity/firm-reservations.ts',
     "if (reason !== 'quarantine') addUsage",
     "if (reason === 'offer') addUsage",
     unit('after any changes, the checkers hold and no urgent task'),
@@ -85,7 +85,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'reservation-ignores-timeouts',
     'a reservation takes the emptiest node, however long its tasks may run',
-    'src/scheduler/room/reservations.ts',
+    'src/scheduler/capacity/reservations.ts',
     'a.fitsAt - b.fitsAt || ',
     '',
     unit('a reservation takes the node that timeouts free first'),
@@ -93,7 +93,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'overlap-sees-only-keys',
     'a schedule overlooks the runs from before it had a unique key',
-    'src/cluster/commands/schedule-runs.ts',
+    'src/cluster/commands/schedules/runs.ts',
     'if (all.length === 0) return false;',
     'if (all.length >= 0) return false;',
     unit('a changed overlap applies to the runs that have begun'),

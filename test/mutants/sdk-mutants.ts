@@ -14,7 +14,7 @@ export const SDK: readonly Mutant[] = [
   mutant(
     'retrying-after-final',
     'the worker guesses from the attempt number whether a task runs again',
-    'src/worker/task/events.ts',
+    'src/worker/tasks/events.ts',
     "(decision === 'failed') this.#emit('failed',",
     "(decision === 'failed' || (decision === 'pending' && hasFailed)) this.#emit(attempt >= maxAttempts ? 'failed' : 'retrying',",
     CONTRACT,

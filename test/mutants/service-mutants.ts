@@ -2,7 +2,7 @@ import { type Mutant, mutant, unit } from './mutant.js';
 
 const PLANNER = 'src/scheduler/services/reconcile.ts';
 const REPLICATED = 'src/scheduler/services/replicated.ts';
-const ROLLOUTS = 'src/cluster/commands/rollouts.ts';
+const ROLLOUTS = 'src/cluster/commands/services/rollouts.ts';
 const SIMULATION = unit('services keep their limits');
 
 /** Bugs that let an update drop requests. */
@@ -34,7 +34,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'room-not-kept',
     'a job takes the room of a replica between two of its instances',
-    'src/cluster/commands/attempts.ts',
+    'src/cluster/commands/tasks/attempts.ts',
     "=== 'instance') updateKeptRoom(",
     "=== 'workflow') updateKeptRoom(",
     unit('no job delays a replica', 'test/integration/services/places.test.ts'),
@@ -59,7 +59,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'silence-ends-instances',
     'a node that was cut off must stop its instances when it returns',
-    'src/cluster/commands/nodes.ts',
+    'src/cluster/commands/nodes/registry.ts',
     'endsInstances || !survivesSilence(',
     '!endsInstances || !survivesSilence(',
     unit('instances stay listed'),
@@ -68,7 +68,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'silent-instance-unlisted',
     'discovery is emptied when all nodes are silent',
-    'src/cluster/queries/services.ts',
+    'src/cluster/queries/services/services.ts',
     'if (healthy.length > 0) return healthy;',
     'if (healthy.length >= 0) return healthy;',
     unit('instances stay listed'),
@@ -112,7 +112,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'writer-moves',
     'a single writer starts on another node, without its data',
-    'src/cluster/commands/instances.ts',
+    'src/cluster/commands/services/instances.ts',
     'dataNodeIds: [...dataNodeIds, nodeId]',
     'dataNodeIds',
     unit('a writer never moves'),
@@ -130,7 +130,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'secret-not-pinned',
     'the replacement of a crashed instance gets a value that no rollout has tried',
-    'src/manager/leadership/assigned-secrets.ts',
+    'src/manager/leadership/assignments/secrets.ts',
     'findValue(secrets.byId.get(id), pins[id])',
     'findValue(secrets.byId.get(id))',
     unit('a version pins its values'),
@@ -138,7 +138,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'secret-in-use-dropped',
     'two more values delete the one that a service runs with',
-    'src/cluster/commands/secrets.ts',
+    'src/cluster/commands/services/secrets.ts',
     'secrets?.[secret.id] === version',
     'secrets === undefined',
     unit('a migration has the values of its version'),

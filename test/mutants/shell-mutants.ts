@@ -58,7 +58,7 @@ const storage: readonly Mutant[] = [
   mutant(
     'plan-forgets-the-word',
     'a batch keeps the term and vote of the one before it',
-    'storage/plan.ts',
+    'storage/plan-write.ts',
     'if (request.hardState !== null) hardState = request.hardState;',
     '',
     unit('a crash at any point keeps all acknowledged writes'),
@@ -82,7 +82,7 @@ const storage: readonly Mutant[] = [
   mutant(
     'stage-finished-early',
     'a staged snapshot is finished while a chunk is still on its way to the disk',
-    'storage/stage.ts',
+    'storage/stage-snapshot.ts',
     '    await this.#adding;\n    this.state',
     '    this.state',
     unit('a stage finishes only when all its records are on disk'),
@@ -131,7 +131,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'schedule-as-it-was',
     'a leader that knew an older timetable sets the next due time',
-    'src/cluster/commands/schedule-runs.ts',
+    'src/cluster/commands/schedules/runs.ts',
     'if (existing.revision !== revision || existing.dueAt === null)',
     'if (existing.dueAt === null)',
     unit('updating a schedule keeps its due time unless the trigger changes'),
@@ -139,7 +139,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'schedule-twice-an-hour',
     'when daylight saving time ends, a fixed time runs twice and a repeating schedule skips an hour',
-    'src/manager/cron/next-run.ts',
+    'src/manager/schedules/cron.ts',
     'if (hasFixedTime && current.since !== null)\n    from',
     'if (!hasFixedTime && current.since !== null) from',
     unit('cases that cron libraries often get wrong are handled correctly'),
@@ -165,13 +165,13 @@ const cluster: readonly Mutant[] = [
     why: 'an attempt that has succeeded can be reported once more, and finishes its task again',
     edits: [
       {
-        file: 'src/cluster/commands/tasks.ts',
+        file: 'src/cluster/commands/tasks/finish.ts',
         find: '  else releaseUsage(context, task);\n  if (hasHistory',
         replace:
           "  else if (finalState !== 'succeeded') releaseUsage(context, task);\n  if (hasHistory",
       },
       {
-        file: 'src/cluster/commands/tasks.ts',
+        file: 'src/cluster/commands/tasks/finish.ts',
         find: 'task.status.finishedSeq === 0,',
         replace: 'true,',
       },
@@ -187,7 +187,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'returned-costs-a-try',
     'an attempt that its worker returned counts against the attempt limit',
-    'src/cluster/commands/next-attempt.ts',
+    'src/cluster/commands/tasks/next-attempt.ts',
     '    changeTask(context, task, { attempt: task.status.attempt - 1 });\n    retry(context, task, delayMs ?? 0);',
     '    retry(context, task, 0);',
     unit('an attempt that its worker returns does not count and causes no backoff'),
@@ -196,7 +196,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'stale-epoch-accepted',
     'a report is accepted for a task on its node, whichever attempt it refers to',
-    'src/cluster/commands/reports.ts',
+    'src/cluster/commands/tasks/reports.ts',
     'if (task !== undefined && task.status.epoch === item.epoch) {',
     'if (task !== undefined) {',
     unit(
@@ -207,7 +207,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'epoch-reused',
     'epochs are counted for each task, so two attempts share one',
-    'src/cluster/commands/assignments.ts',
+    'src/cluster/commands/tasks/assign.ts',
     'state.epoch = epoch(state.epoch + 1);',
     'state.epoch = epoch(task.status.attempt + 1);',
     unit('random histories keep every guarantee'),
@@ -216,7 +216,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'capacity-not-checked',
     'an assign is carried out as planned, though the node has filled up meanwhile',
-    'src/cluster/state/fit.ts',
+    'src/cluster/state/nodes/placement.ts',
     'needed > 0 && needed > free',
     'needed < 0 && needed > free',
     unit('an assign is checked again'),
@@ -224,7 +224,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'devices-not-counted',
     'an assign is carried out as planned, though the devices were given away meanwhile',
-    'src/cluster/state/fit.ts',
+    'src/cluster/state/nodes/placement.ts',
     ' - (load.usedDevices.get(kind) ?? 0)',
     ' - 0 * load.usedDevices.size',
     unit('devices and secrets are considered in placement and in explain'),
@@ -232,7 +232,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'old-session-heard',
     'a report from an expired session is accepted',
-    'src/cluster/commands/reports.ts',
+    'src/cluster/commands/tasks/reports.ts',
     "if (node.session !== session || node.state === 'lost')",
     "if (node.state === 'lost')",
     unit('reports count only with the current session of a node that is not lost'),
@@ -240,7 +240,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'id-taken-over',
     'a different task submitted under an existing id is treated as a resubmission',
-    'src/cluster/commands/submit.ts',
+    'src/cluster/commands/tasks/submit.ts',
     'if (!sameSpec(submitted, repeated) &&',
     'if (isDeleted && !sameSpec(submitted, repeated) &&',
     unit('a repeated submit returns the same task'),
@@ -257,7 +257,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'backoff-from-the-second-attempt',
     'the first retry does not wait',
-    'src/cluster/commands/next-attempt.ts',
+    'src/cluster/commands/tasks/next-attempt.ts',
     'Math.min(delay * 2 ** (failures - 1), Math.max(delay, maxDelay))',
     'failures === 1 ? 0 : Math.min(delay * 2 ** (failures - 1), Math.max(delay, maxDelay))',
     unit('the backoff after attempt n is min(backoff x 2^(n-1)'),
@@ -265,7 +265,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'changes-the-shared-status',
     'the first change of a task is made to the status that all new tasks share',
-    'src/cluster/state/change-task.ts',
+    'src/cluster/state/tasks/change.ts',
     '.status = { ...NEW_STATUS };',
     '.status = NEW_STATUS;',
     unit('shared options count once'),
@@ -273,7 +273,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'keeps-unused-options',
     'shared options stay in memory after their last task has finished',
-    'src/cluster/state/change-task.ts',
+    'src/cluster/state/tasks/change.ts',
     '  state.optionPool.release(task.options);\n',
     '',
     unit('shared options count once'),
@@ -281,7 +281,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'keeps-an-empty-pack',
     'the record of a pack stays on disk after its last task has finished',
-    'src/cluster/state/task-store.ts',
+    'src/cluster/state/tasks/unfinished.ts',
     'this.#dirty.set(pack, first !== null);',
     'this.#dirty.set(pack, false);',
     unit('random backlogs'),
@@ -335,7 +335,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'queued-after-leadership',
     'writes that are not in the log yet get no response when leadership is lost',
-    'src/manager/replica/leader-role.ts',
+    'src/manager/replica/leader/role.ts',
     'if (raft.isLeader || proposals.queued === 0) return;',
     'if (proposals.queued >= 0) return;',
     unit('proposals that are not yet in the log are rejected as soon as leadership is lost'),
@@ -343,7 +343,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'handed-over-is-refused',
     'a write that waits for a transfer is refused as soon as leadership ends, before there is a new leader',
-    'src/manager/replica/leader-role.ts',
+    'src/manager/replica/leader/role.ts',
     "outcome.code === 'transferring' || transfer.successor !== NO_SERVER;",
     "outcome.code === 'transferring';",
     unit('a stopping leader first transfers leadership'),
@@ -369,7 +369,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
-    'src/cluster/commands/assignments.ts',
+    'src/cluster/commands/tasks/assign.ts',
     ': canPlace(node, task.schedulingClass);',
     ': true;',
     unit('a wrong prediction costs only one rejected pair'),
@@ -377,7 +377,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'suspect-beside-others',
     'a task suspected of killing a worker shares a node with others if a plan puts it there',
-    'src/cluster/commands/assignments.ts',
+    'src/cluster/commands/tasks/assign.ts',
     'canColocate(state, node, task) &&',
     '',
     unit('a stale plan never puts a quarantined task and another task on the same node'),
@@ -385,7 +385,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'suspects-side-by-side',
     'tasks that were running when a worker died are retried together and kill the next worker',
-    'src/cluster/state/queue.ts',
+    'src/cluster/state/queues/waiting-tasks.ts',
     'if (task.status.quarantinedUntil > nowMs) {',
     'if (task.status.quarantinedUntil < 0) {',
     unit('after a second crash its tasks are retried one at a time'),
@@ -393,7 +393,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'silence-is-guilt',
     'a task is stopped as poisonous after another worker took its node',
-    'src/cluster/commands/quarantine.ts',
+    'src/cluster/commands/tasks/quarantine.ts',
     "isPoison = cause === 'restarted'",
     'isPoison = true',
     unit('takeovers of its node by another worker never make a task poisonous'),
@@ -401,7 +401,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'requirement-outlives-its-tasks',
     'a requirement that was removed with its last task is reused for the next task',
-    'src/cluster/state/queue.ts',
+    'src/cluster/state/queues/waiting-tasks.ts',
     ' && latest.tasks > 0',
     '',
     unit('random histories keep every guarantee'),
@@ -409,7 +409,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'queue-refused-between-leaders',
     'a write that waits for a leadership transfer is refused before a new leader is known',
-    'src/manager/replica/leader-role.ts',
+    'src/manager/replica/leader/role.ts',
     'if (!awaitsSuccessor)',
     'if (proposals.queued > 0)',
     unit('a stopping leader first transfers leadership'),
@@ -425,7 +425,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'silence-while-deaf',
     'a stalled leader mistakes its own stall for silence of the nodes',
-    'src/manager/leadership/liveness.ts',
+    'src/manager/leadership/nodes/liveness.ts',
     'this.#stalledMs += ms;',
     'this.#stalledMs += 0 * ms;',
     unit('liveness: a stall of the leader does not count against leases'),
@@ -433,7 +433,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'list-forgets-the-unwritten',
     'a finished task that is not yet in a record is missing from lists',
-    'src/manager/api/handlers/list-tasks.ts',
+    'src/manager/api/handlers/tasks/list.ts',
     'if (pack !== null) {',
     'if (pack !== null && !finished.unflushed.has(first)) {',
     unit('a task that finishes during a listing appears exactly once'),
@@ -441,7 +441,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'list-shows-a-task-twice',
     'a task that finishes while a list is made is shown as alive and as finished',
-    'src/manager/api/handlers/list-tasks.ts',
+    'src/manager/api/handlers/tasks/list.ts',
     'if (!this.#shown.has(task.id)) this.add(task);',
     'this.add(task);',
     unit('a task listed as alive is not listed again if it finishes during the same page'),
@@ -449,7 +449,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'cursor-stands-still',
     'a page of only removed tasks returns its own cursor again',
-    'src/manager/api/handlers/list-tasks.ts',
+    'src/manager/api/handlers/tasks/list.ts',
     'if (hasCheckedAll) this.#moveBeyondGroup(firstSeq);',
     'if (hasCheckedAll && firstSeq < 0) this.#moveBeyondGroup(firstSeq);',
     unit(
@@ -459,7 +459,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'reads-between-two-states',
     'a stale read is answered while memory and disk belong to different states',
-    'src/manager/api/handlers/reads.ts',
+    'src/manager/api/handlers/read-consistency.ts',
     'replica.repair === null && !replica.isReplacing;',
     'replica.repair === null;',
     unit('while a snapshot is being loaded'),
@@ -467,7 +467,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'set-without-what-is-later',
     'an assignment set too large for one message omits the remaining attempts, so the worker stops them',
-    'src/manager/leadership/watch.ts',
+    'src/manager/leadership/assignments/watch.ts',
     'return later.length === 0 ? { assignments, stop }',
     'return later.length >= 0 ? { assignments, stop }',
     unit('a watch splits large inputs into lines of a few megabytes'),
@@ -494,7 +494,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'forgets-what-ended',
     'a delayed, older message starts an attempt that has already ended on this worker',
-    'src/worker/task/report-sender.ts',
+    'src/worker/tasks/report-sender.ts',
     "      if (state !== 'running') this.#finishedEpochs.add(epoch, revision);\n",
     '',
     unit("an assignment line older than a report's answer restarts nothing"),
@@ -502,7 +502,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'superseded-goes-on',
     'a superseded attempt keeps running',
-    'src/worker/task/report-sender.ts',
+    'src/worker/tasks/report-sender.ts',
     "      if (state === 'running') attempts.stop(epoch, 'superseded');\n",
     '',
     unit('the response to a report stops an attempt'),
@@ -534,7 +534,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'newer-attempt-beside-the-older',
     'a newer attempt of a task starts before the older one has ended',
-    'src/worker/task/attempts.ts',
+    'src/worker/tasks/attempts.ts',
     'if (earlier === undefined) {\n',
     'if (earlier === undefined || earlier !== attempt) {\n',
     unit('a newer attempt of a task waits until the older one has ended'),
@@ -542,7 +542,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'device-given-away-too-soon',
     'the devices of an attempt that cannot be ended are given to the next one',
-    'src/worker/task/device-queue.ts',
+    'src/worker/tasks/device-queue.ts',
     "leftover === null ? 'free' : 'stuck'",
     "'free'",
     unit('an attempt has exclusive devices'),
@@ -550,7 +550,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'secret-in-a-result',
     "a handler's result is reported although it contains a secret",
-    'src/worker/task/outcomes.ts',
+    'src/worker/tasks/outcomes.ts',
     'attempt.mask?.outcome(unmasked) ?? unmasked',
     'unmasked',
     unit('secrets: each is a file that is read for every attempt; new names are'),
@@ -558,7 +558,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'large-number-rounded',
     'a number that a double cannot hold is rounded when it is written',
-    'src/model/json-numbers.ts',
+    'src/model/util/json-numbers.ts',
     'if (rawTextsWritten === before) return text;',
     'if (rawTextsWritten >= before) return text;',
     unit('numbers in inputs and results keep their value'),
@@ -566,7 +566,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'failed-output-in-memory',
     'the output of a failed attempt is gone after its worker restarts',
-    'src/worker/task/logs.ts',
+    'src/worker/tasks/logs.ts',
     'output.end(!succeeded);',
     'output.end();',
     unit('short output survives a restart, unless'),
@@ -574,7 +574,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'secret-in-pieces',
     'a secret that a program writes in two pieces stays in its output',
-    'src/worker/executors/mask.ts',
+    'src/worker/executors/secret-mask.ts',
     'hasMore ? this.#findPartialMatch(text, offset) : text.length',
     'text.length',
     unit('a secret is redacted however the output is chunked'),
@@ -582,7 +582,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'unanswered-end-lost',
     'the end of an attempt is not reported again after a lost response',
-    'src/worker/task/reports.ts',
+    'src/worker/tasks/reports.ts',
     'return this.#outcomes.get(epoch) !== entry;',
     'return true;',
     unit('outbox: keeps the latest item per attempt'),
@@ -593,7 +593,7 @@ const logs: readonly Mutant[] = [
   mutant(
     'log-ends-where-a-manager-is-behind',
     "a follower that has not seen a task's retry reports its log as complete",
-    'src/manager/api/handlers/logs.ts',
+    'src/manager/api/handlers/tasks/logs.ts',
     'from > 0 && epoch > local.status.epoch',
     'from > 0 && epoch < 0',
     unit('a manager that does not know the latest attempt yet does not report the log as complete'),
@@ -601,7 +601,7 @@ const logs: readonly Mutant[] = [
   mutant(
     'log-needs-the-line-of-this-manager',
     'a manager without a line to the worker does not ask the other managers',
-    'src/manager/api/handlers/log-chunks.ts',
+    'src/manager/api/handlers/tasks/log-chunks.ts',
     "if (response !== 'unconnected' || forwarded) return response;",
     "if (response !== 'unconnected' || forwarded || clock !== null) return response;",
     unit('any manager serves the log of a running task'),
@@ -617,7 +617,7 @@ const logs: readonly Mutant[] = [
   mutant(
     'log-over-its-share',
     'logs exceed their disk limit',
-    'src/worker/task/log-store.ts',
+    'src/worker/tasks/log-store.ts',
     'while (this.bytes + bytes > this.#maxBytes)',
     'while (bytes > this.#maxBytes)',
     unit('long logs spare a short log'),

@@ -3,14 +3,14 @@ import { type Mutant, mutant, unit } from './mutant.js';
 const REFERENCE = unit('a handler equals its plain function, with two faults');
 const WIDE_REFERENCE = unit('a handler equals its plain function, with at-most-once steps');
 const WORKER = 'src/worker/executors/handler/steps';
-const HISTORY = 'src/cluster/commands/history';
+const HISTORY = 'src/cluster/commands/steps';
 
 /** Bugs that repeat a step, change what a handler sees, or leave a task suspended. */
 export const STEPS: readonly Mutant[] = [
   mutant(
     'retry-forgets-steps',
     'a retry runs the stored steps again',
-    `${HISTORY}/reopen.ts`,
+    `${HISTORY}/manual-retry.ts`,
     '  return withdrawn.length + repeated.length + waits.length;',
     '  dropHistory(context, task);\n  return 0;',
     unit("a plain retry reopens a child's failed step"),
@@ -18,7 +18,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'stale-attempt-writes',
     'an attempt that was given up still stores its step',
-    'src/cluster/commands/reports.ts',
+    'src/cluster/commands/tasks/reports.ts',
     "  if (existing === null) return 'unknown';",
     `  if (existing === null) return 'unknown';
   if (item.state === 'running' && item.write && context.state.tasks.has(item.taskId))
@@ -52,7 +52,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'replay-out-of-order',
     'a replay returns the newest outcome first, so a race has another winner',
-    `${WORKER}/answers.ts`,
+    `${WORKER}/settle-calls.ts`,
     'this.#turns.add(turn,',
     'this.#turns.add(-turn,',
     REFERENCE,
@@ -60,7 +60,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'step-key-changes',
     'the idempotency key of a step differs in each attempt',
-    `${WORKER}/bodies.ts`,
+    `${WORKER}/step-bodies.ts`,
     'toStepKey(assignment, name)',
     'toStepKey(assignment, name) + assignment.epoch',
     REFERENCE,
@@ -76,7 +76,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'retry-is-not-charged',
     'the retry of a step in its slot does not count towards rate limits',
-    `${HISTORY}/retry-limits.ts`,
+    `${HISTORY}/rate-limits.ts`,
     '    chargeRateLimits(state, task);',
     '    void chargeRateLimits;',
     unit('retries pass a rate limit oldest first'),
@@ -84,7 +84,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'limiter-leaks',
     'the open steps of a suspended run never settle, and keep the limiter around them',
-    `${WORKER}/unanswered.ts`,
+    `${WORKER}/unsettled-calls.ts`,
     'for (const call of open) this.calls.add(call);',
     'void open;',
     WIDE_REFERENCE,
@@ -92,7 +92,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'at-most-once-step-repeats',
     'an interrupted step with one attempt runs again',
-    `${WORKER}/bodies.ts`,
+    `${WORKER}/step-bodies.ts`,
     'this.#replay.startedSteps.has(call.name)',
     "this.#replay.startedSteps.has('')",
     WIDE_REFERENCE,

@@ -13,7 +13,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'deleted-id-is-free',
     'a repeated submit runs a deleted task again',
-    'src/cluster/commands/purge.ts',
+    'src/cluster/commands/tasks/purge.ts',
     'if (heldUntil <= nowMs) return EMPTY;',
     'if (heldUntil >= 0) return EMPTY;',
     unit('the original submit is recognized after updates'),
@@ -21,7 +21,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'new-input-ends-backoff',
     'a task that replaces one in backoff starts at once',
-    'src/cluster/commands/unique-keys.ts',
+    'src/cluster/commands/tasks/unique-keys.ts',
     'backoffUntil = replaced.status.backoffUntil;',
     'backoffUntil = 0;',
     unit('new input does not end a backoff'),
@@ -29,7 +29,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'delay-forgotten',
     'a task that asks for a delay does not wait',
-    'src/cluster/state/queue.ts',
+    'src/cluster/state/queues/waiting-tasks.ts',
     'own.delay === 0 ? 0 : submitted.at + own.delay',
     '0',
     sim('quiet', 10, 'delays'),
@@ -37,7 +37,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'begins-too-late',
     'a task starts although its startBefore has passed',
-    'src/cluster/state/deadlines.ts',
+    'src/cluster/state/tasks/deadlines.ts',
     'const mustBegin =\n    startDeadline !== 0 && ',
     'const mustBegin = startDeadline < 0 && ',
     sim('storm', 20, 'deadlines'),
@@ -45,7 +45,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'begun-only-if-it-said-so',
     'a task counts as not started if its first attempt ended before it was reported as running',
-    'src/model/attempts.ts',
+    'src/model/tasks/attempts.ts',
     "outcome !== null && outcome !== 'lost' && outcome !== 'released'",
     'false',
     unit('a task that started in time is retried'),
@@ -61,7 +61,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'key-free-too-early',
     'a unique key with a hold time is freed as soon as its task finishes',
-    'src/cluster/state/unique-keys.ts',
+    'src/cluster/state/tasks/unique-keys.ts',
     'holder.retained !== null && holder.retained.expiresAt <= nowMs',
     'holder.retained !== null',
     unit('a key with a duration outlives its task'),
@@ -69,7 +69,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'retry-does-nothing',
     'a retry of a failed task is acknowledged but has no effect',
-    'src/cluster/commands/retry.ts',
+    'src/cluster/commands/tasks/retry.ts',
     'if (isComplete(finished)) return',
     "if (finished.status.state === 'failed') return { code: 'ok', revision: index };\n  if (isComplete(finished)) return",
     sim('quiet', 20, 'retries'),
@@ -78,7 +78,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'list-misses-what-is-tried-again',
     'a task that is retried while a list reads the unfinished tasks is missing from the list',
-    'src/manager/api/handlers/list-tasks.ts',
+    'src/manager/api/handlers/tasks/list.ts',
     'queuedSeq: position.queuedSeq,\n      finishedSeq',
     'queuedSeq: source.live().queuedSeq, finishedSeq',
     unit('a task retried after the unfinished tasks were read is listed exactly once'),

@@ -5,7 +5,7 @@ export const UPGRADE: readonly Mutant[] = [
   mutant(
     'new-field-too-early',
     'a field of the newer build is written before all managers know it: the older ones drop it from their records',
-    'src/manager/specs/task-spec.ts',
+    'src/manager/tasks/spec.ts',
     'const gatedOption = findGatedOption(request, state.version.number, members.versions.own);',
     'const gatedOption = findGatedOption(request, state.version.number + 1, members.versions.own);',
     sim('upgrades', 5, 'cluster version'),
@@ -13,7 +13,7 @@ export const UPGRADE: readonly Mutant[] = [
   mutant(
     'raised-while-one-is-away',
     'the version rises while a manager is disconnected, which then returns with the previous release',
-    'src/cluster/commands/versions.ts',
+    'src/cluster/commands/cluster-version.ts',
     'managers.every(({ isConnected }) => isConnected)',
     'managers.length > 0',
     unit('a newer version takes effect a day after all managers support it'),
@@ -21,7 +21,7 @@ export const UPGRADE: readonly Mutant[] = [
   mutant(
     'no-way-back',
     'the version rises although a manager has returned to the previous release',
-    'src/cluster/commands/versions.ts',
+    'src/cluster/commands/cluster-version.ts',
     "if (common < next.number) return { type: 'planVersion', next: null };",
     '',
     unit('a newer version takes effect a day after all managers support it'),

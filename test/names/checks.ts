@@ -2,13 +2,13 @@ import { type ListParts, runProgram } from '../checks/part.js';
 
 const GUARDS = [
   'src/shared/host-names.ts',
-  'src/client/pool.ts',
+  'src/client/transport/pool.ts',
   'src/manager/peers',
-  'src/manager/members',
+  'src/manager/membership',
   'src/manager/replica/machine-monitor.ts',
   'src/manager/replica/readiness.ts',
   'src/manager/bootstrap/discovery.ts',
-  'src/manager/own-name.ts',
+  'src/manager/listen-addresses.ts',
   'test/names',
 ];
 const TOOLS = ['root', 'ip', 'nft'];

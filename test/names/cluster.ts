@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { createHttpTransport } from '../../src/client/http-call.js';
+import { createHttpTransport } from '../../src/client/transport/http-call.js';
 import { formatEndpoint } from '../../src/manager/shared/config.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';

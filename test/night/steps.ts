@@ -4,7 +4,7 @@
  */
 
 import { ALERT_KINDS } from '../../src/model/alert-kinds.js';
-import { must } from '../../src/model/invariant.js';
+import { must } from '../../src/model/util/invariant.js';
 import { packageVersion } from '../../src/shared/package.js';
 import { BLOCKS } from '../e2e/pages.js';
 import type { Machine } from '../machines/bed.js';

@@ -1,9 +1,9 @@
 import type { Caller } from '../../src/manager/shared/roles.js';
-import { RELEASE_MARK } from '../../src/model/features.js';
-import { KIND_FILTERS } from '../../src/model/kind.js';
-import { CONDITIONS } from '../../src/model/model.js';
-import { HANDED_BACK, PREFETCH_FEATURE } from '../../src/model/prefetch.js';
+import { CONDITIONS } from '../../src/model/task.js';
+import { KIND_FILTERS } from '../../src/model/tasks/kind.js';
+import { HANDED_BACK, PREFETCH_FEATURE } from '../../src/model/tasks/prefetch.js';
 import type { VolumeRef } from '../../src/model/volume.js';
+import { RELEASE_MARK } from '../../src/model/worker-features.js';
 import type { BodyOf, RequestInput, ResponseOf } from '../../src/protocol/http.js';
 import type { JsonRoute } from '../../src/protocol/routes.js';
 import type { Assignment } from '../../src/protocol/schemas/workers.js';

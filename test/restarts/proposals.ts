@@ -1,8 +1,8 @@
 import type { ClusterState } from '../../src/cluster/state/state.js';
 import { createCa } from '../../src/manager/keys/certificates.js';
 import type { Command, CommandOf, ManifestPart } from '../../src/model/command.js';
-import { RELEASE_MARK } from '../../src/model/features.js';
 import { epoch, nodeId, type Revision, taskId } from '../../src/model/ids.js';
+import { RELEASE_MARK } from '../../src/model/worker-features.js';
 import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
 import { register, submit } from '../unit/cluster/helpers.js';

@@ -9,14 +9,19 @@ export const listParts: ListParts = () => [
       {
         name: 'scenario-loads',
         what: 'The scenarios of ordinary use pass on one slot, beside a backlog and under a rate limit.',
-        guards: ['src/scheduler', 'src/manager/leadership', 'src/manager/cron', 'test/scenarios'],
+        guards: [
+          'src/scheduler',
+          'src/manager/leadership',
+          'src/manager/schedules',
+          'test/scenarios',
+        ],
         command: runTests(['scenarios/loads.long'], { timeoutMinutes: 120 }),
         env: { TAP_TIMEOUT: '0' },
       },
       {
         name: 'breaker',
         what: 'In random situations with broken nodes, the breaker prevents at least a third of the needless failures.',
-        guards: ['src/scheduler/nodes', 'src/manager/leadership/node-failures.ts'],
+        guards: ['src/scheduler/nodes', 'src/manager/leadership/nodes/failures.ts'],
         command: ['node', 'dist/bench/checks/breaker.js'],
       },
     ],

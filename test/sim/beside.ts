@@ -1,7 +1,7 @@
 import type { LogIndex, ServerId } from '../../raft/ids.js';
 import type { BootstrapIntent } from '../../src/manager/bootstrap/bootstrapper.js';
-import type { KnownBook } from '../../src/manager/members/members.js';
-import { type BootRecord, type BootStore, nextBoot } from '../../src/manager/peers/starts.js';
+import type { KnownBook } from '../../src/manager/membership/known-managers.js';
+import { type BootRecord, type BootStore, nextBoot } from '../../src/manager/peers/copied-disks.js';
 
 /**
  * The small files next to the database in a data directory: this disk's identity, and the peers it

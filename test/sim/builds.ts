@@ -1,7 +1,7 @@
-import { findGatedOption } from '../../src/cluster/commands/versions.js';
+import { findGatedOption } from '../../src/cluster/commands/cluster-version.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { CommandBatch } from '../../src/model/command.js';
-import { optionsOf } from '../../src/model/spec.js';
+import { optionsOf } from '../../src/model/tasks/spec.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../src/model/versions.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';

@@ -73,7 +73,11 @@ export const listParts: ListParts = (size) => [
     name: 'simulation-probation',
     what: 'Probation rolls back at most three of 1,000 good releases, and most broken releases, and repeats no job that must not be repeated.',
     tier: 'gate',
-    guards: ['src/model/probation.ts', ...SIMULATED, 'src/cluster/queries/probation.ts'],
+    guards: [
+      'src/model/services/probation.ts',
+      ...SIMULATED,
+      'src/cluster/queries/services/probation.ts',
+    ],
     command: runProgram('sim/probation'),
   },
   {

@@ -1,7 +1,7 @@
 import type { Configuration } from '../../raft/entry.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
-import { parseAddressBook } from '../../src/manager/members/address-book.js';
+import { parseAddressBook } from '../../src/manager/membership/address-book.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { contracts, type RequestInput } from '../../src/protocol/http.js';
 import type { Logger } from '../../src/shared/logger.js';

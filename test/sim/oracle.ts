@@ -12,25 +12,25 @@ import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import { findTask, type TaskSnapshot, taskView } from '../../src/cluster/queries/views.js';
 import { liveRecords, markDurable, takeChanges } from '../../src/cluster/state/dirty-set.js';
-import { DEFAULT_EVENT_RETENTION } from '../../src/cluster/state/event-recorder.js';
-import { getSlot } from '../../src/cluster/state/pack-header.js';
-import { readPayload } from '../../src/cluster/state/payloads.js';
+import { DEFAULT_EVENT_RETENTION } from '../../src/cluster/state/events/recorder.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
-import { readTexts } from '../../src/cluster/state/texts.js';
+import { readTexts } from '../../src/cluster/state/tasks/inputs-on-disk.js';
+import { getSlot } from '../../src/cluster/state/tasks/pack-header.js';
+import { readPayload } from '../../src/cluster/state/tasks/payloads.js';
 import type { Command, CommandBatch, Outcome } from '../../src/model/command.js';
 import type { Event } from '../../src/model/event.js';
 import type { TaskId } from '../../src/model/ids.js';
 import { revision } from '../../src/model/ids.js';
-import { isTaskEvent } from '../../src/model/kind.js';
 import {
   type AttemptResult,
   type FullSpec,
   type Json,
   revisionOf,
   type Task,
-} from '../../src/model/model.js';
-import { type PayloadReader, readValue } from '../../src/model/payload.js';
-import { createTask, withOptions } from '../../src/model/spec.js';
+} from '../../src/model/task.js';
+import { isTaskEvent } from '../../src/model/tasks/kind.js';
+import { type PayloadReader, readValue } from '../../src/model/tasks/payload.js';
+import { createTask, withOptions } from '../../src/model/tasks/spec.js';
 import { decodeToJson, decodeValue, expand } from '../../src/shared/payload.js';
 import { checkInvariants, checkPayloads } from '../invariants.js';
 import { checkReadable } from './builds.js';

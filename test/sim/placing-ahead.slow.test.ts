@@ -7,12 +7,12 @@
  * is a task and its node. An `assign` gives each pair an epoch, or 0 if it rejects the pair.
  */
 import assert from 'node:assert/strict';
-import { toTemplate } from '../../src/cluster/commands/links.js';
-import { specFromRequest } from '../../src/cluster/commands/spec.js';
-import { toWorkflowTask, withLinks } from '../../src/manager/specs/links.js';
+import { specFromRequest } from '../../src/cluster/commands/tasks/spec.js';
+import { toTemplate } from '../../src/cluster/commands/workflows/check-submit.js';
+import { toWorkflowTask, withLinks } from '../../src/manager/tasks/dependencies.js';
 import type { Command } from '../../src/model/command.js';
 import { taskId } from '../../src/model/ids.js';
-import type { FullSpec } from '../../src/model/model.js';
+import type { FullSpec } from '../../src/model/task.js';
 import { Scheduler } from '../../src/scheduler/scheduler.js';
 import t from '../exact-tap.js';
 import { type Placement, plan } from '../plan.js';

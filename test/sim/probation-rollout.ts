@@ -3,9 +3,9 @@
  * load, the shape of the handler, and the details of some trouble.
  */
 
-import { must } from '../../src/model/invariant.js';
-import { getTally, hasFailedOnNew, hasPassed } from '../../src/model/probation.js';
 import type { Service } from '../../src/model/service.js';
+import { getTally, hasFailedOnNew, hasPassed } from '../../src/model/services/probation.js';
+import { must } from '../../src/model/util/invariant.js';
 import type { HandlerContext } from '../../src/protocol/handlers.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { NonRetryableError } from '../../src/worker/executors/errors.js';

@@ -1,4 +1,4 @@
-import { KILL_MARGIN_MS } from '../../src/model/lease.js';
+import { KILL_MARGIN_MS } from '../../src/model/tasks/lease.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import {
   createOutcome,

@@ -1,4 +1,4 @@
-import { Heap } from '../../src/cluster/state/heap.js';
+import { Heap } from '../../src/cluster/state/util/heap.js';
 import type { Clock, Timer } from '../../src/shared/clock.js';
 import { SimFailure } from './failure.js';
 import { hashText } from './random.js';

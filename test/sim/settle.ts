@@ -1,9 +1,9 @@
 import type { QuorateClient } from '../../src/client/index.js';
-import { hasFailedAtGate } from '../../src/cluster/queries/rollout-gates.js';
+import { hasFailedAtGate } from '../../src/cluster/queries/services/rollout-gates.js';
 import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import { handlerOf } from '../../src/model/model.js';
 import { getVersion } from '../../src/model/service.js';
+import { handlerOf } from '../../src/model/task.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import type { Verification } from '../../src/protocol/schemas/managers.js';
 import { NEXT_BUILD } from './builds.js';

@@ -1,4 +1,4 @@
-import type { Task } from '../../src/model/model.js';
+import type { Task } from '../../src/model/task.js';
 import type { Planted, SimManager } from './box.js';
 import { getPlan, type Plan } from './profiles.js';
 import { SimRandom } from './random.js';

@@ -7,7 +7,7 @@
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import { ANONYMOUS } from '../../src/manager/shared/roles.js';
 import { nodeId } from '../../src/model/ids.js';
-import { must } from '../../src/model/invariant.js';
+import { must } from '../../src/model/util/invariant.js';
 import t from '../exact-tap.js';
 import { Scenario } from './story.js';
 import type { SimWorker } from './workers.js';

@@ -5,8 +5,8 @@ import type { SnapshotMeta } from '../../raft/entry.js';
 import type { ServerId, Term } from '../../raft/ids.js';
 import type { Message } from '../../raft/message.js';
 import { type CheckContext, checkPeer } from '../../src/manager/peers/check-peer.js';
+import type { BootRecord } from '../../src/manager/peers/copied-disks.js';
 import { type Handshake, isFatal } from '../../src/manager/peers/handshake.js';
-import type { BootRecord } from '../../src/manager/peers/starts.js';
 import type {
   HandoffState,
   IncomingChunks,

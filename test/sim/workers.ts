@@ -1,5 +1,5 @@
 import type { Caller } from '../../src/manager/shared/roles.js';
-import type { Json } from '../../src/model/model.js';
+import type { Json } from '../../src/model/task.js';
 import { sleep } from '../../src/shared/clock.js';
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';

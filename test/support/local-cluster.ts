@@ -11,7 +11,7 @@ import {
   type LocalManager,
   MAIN,
   managerArgs,
-} from '../../src/cli/lib/children.js';
+} from '../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../src/client/index.js';
 import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';

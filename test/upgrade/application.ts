@@ -1,7 +1,7 @@
 /** The application whose services must keep serving throughout the upgrade. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { MANAGERS_VARIABLE } from '../../src/model/cluster-managers.js';
+import { MANAGERS_VARIABLE } from '../../src/model/services/managers-variable.js';
 import { IMAGE } from '../support/private-engine.js';
 
 const SERVER = join(import.meta.dirname, 'server.js');

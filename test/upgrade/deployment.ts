@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/children.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
 import type * as Sdk from '../../src/client/index.js';
 import { quorate } from '../chaos/upgrade.js';
 import { temporary } from '../e2e/cluster.js';

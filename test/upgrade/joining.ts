@@ -1,5 +1,5 @@
 /** A manager with an empty disk replays the leader's log from its beginning, whoever has written it. */
-import type { Child, LocalManager } from '../../src/cli/lib/children.js';
+import type { Child, LocalManager } from '../../src/cli/lib/processes/children.js';
 import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';

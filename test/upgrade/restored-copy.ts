@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { freePort } from '../../src/cli/lib/children.js';
+import { freePort } from '../../src/cli/lib/processes/children.js';
 import { QuorateClient, type TaskView } from '../../src/client/index.js';
 import { CLI, startCli, temporary, waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';

@@ -7,7 +7,7 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/children.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
 import { UPDATE_ROWS } from '../../src/model/options/service.js';
 import { cli, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';

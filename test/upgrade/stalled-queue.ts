@@ -1,6 +1,6 @@
 /** A channel keeps its open problem through an upgrade, a rollback and a second upgrade. */
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/children.js';
+import type { Child } from '../../src/cli/lib/processes/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { quorate } from '../chaos/upgrade.js';
 import { temporary, waitFor } from '../e2e/cluster.js';

@@ -4,7 +4,7 @@
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { LocalManager } from '../../src/cli/lib/children.js';
+import type { LocalManager } from '../../src/cli/lib/processes/children.js';
 import { skipWithout, startStore } from '../backups/stores.js';
 import { quorate } from '../chaos/upgrade.js';
 import { temporary } from '../e2e/cluster.js';

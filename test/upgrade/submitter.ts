@@ -3,7 +3,7 @@
  * The client lives through every change of release.
  */
 import { QuorateClient } from '../../src/client/index.js';
-import { SubmitTransport } from '../../src/client/submit-transport.js';
+import { SubmitTransport } from '../../src/client/transport/submit-socket.js';
 import { systemClock } from '../../src/shared/clock.js';
 import { waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';

@@ -3,7 +3,7 @@
  * to run the result, beside a manager of this build and with a worker that has never been restarted.
  */
 import { join } from 'node:path';
-import type { LocalManager } from '../../src/cli/lib/children.js';
+import type { LocalManager } from '../../src/cli/lib/processes/children.js';
 import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';

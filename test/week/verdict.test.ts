@@ -7,7 +7,7 @@
  * one order.
  */
 
-import { HANDED_BACK } from '../../src/model/prefetch.js';
+import { HANDED_BACK } from '../../src/model/tasks/prefetch.js';
 import t from '../exact-tap.js';
 import { planWeek, TROUBLES, type TroubleName } from './plan.js';
 import { describeRefusals } from './report.js';

@@ -1,7 +1,7 @@
 /** Judges a week by what the visitors, the providers, the database and the operator have seen. */
 import type { Alert } from '../../src/model/alert.js';
-import type { AttemptOutcome } from '../../src/model/model.js';
-import { HANDED_BACK } from '../../src/model/prefetch.js';
+import type { AttemptOutcome } from '../../src/model/task.js';
+import { HANDED_BACK } from '../../src/model/tasks/prefetch.js';
 import { isDeploy, isRollout, type TroubleName } from './plan.js';
 import type { Mail } from './providers.js';
 import type { Outcome, Visit } from './visitors.js';

@@ -14,7 +14,7 @@ import { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient, Worker } from 'quorate-cluster';
 import { startAgent } from 'quorate-cluster/agent';
 import { createTestCluster } from 'quorate-cluster/testing';
-import { freePort, MAIN } from '../../src/cli/lib/children.js';
+import { freePort, MAIN } from '../../src/cli/lib/processes/children.js';
 import { openDirectory } from '../../storage/directory.js';
 import { replaceFileSync } from '../../storage/files.js';
 import { PositionFile } from '../../storage/position-file.js';

@@ -2,7 +2,7 @@
 
 A token can end in the fingerprint of its cluster's CA. The client then fetches the CAs over an
 unverified connection, which carries no secret, and trusts only the one with that fingerprint. With
-any other token it trusts the CAs of the system. src/client/trust.ts has the same rules.
+any other token it trusts the CAs of the system. src/client/access/trust.ts has the same rules.
 """
 
 from __future__ import annotations

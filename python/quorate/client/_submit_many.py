@@ -1,7 +1,7 @@
 """Submits a list of tasks in few requests, and finds an outcome for each task.
 
 The requests are sent one after the other, so that the tasks keep their order. _managers.py repeats a
-request that gets no response. As in src/client/send-batch.ts, two responses need a different request:
+request that gets no response. As in src/client/tasks/send-batch.ts, two responses need a different request:
 
 - Some tasks have failed with an error that can be retried. Only those tasks are sent again.
 - The request is rejected as a whole, because one task is invalid or the body is too large. The

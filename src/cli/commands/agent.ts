@@ -16,10 +16,10 @@ import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
-import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
-import { serviceManager } from '../lib/sd-notify.js';
-import { type NodeFlags, parseNodeFlags } from '../lib/worker-flags.js';
-import { serveAgent, WorkerProcess } from '../lib/worker-process.js';
+import { type NodeFlags, parseNodeFlags } from '../lib/flags/worker.js';
+import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/processes/lifetime.js';
+import { serviceManager } from '../lib/processes/sd-notify.js';
+import { serveAgent, WorkerProcess } from '../lib/processes/worker-process.js';
 import * as manager from './manager.js';
 import * as worker from './worker.js';
 

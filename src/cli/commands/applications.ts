@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { ApplicationView } from '../../client/resources/applications.js';
-import { describeChanges, describeTarget } from '../../protocol/deployment-text.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
+import { describeChanges, describeTarget } from '../../protocol/text/deployments.js';
 import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
 import {
   formatTime,
@@ -20,8 +20,8 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { parseId, parseInteger, parseOptional } from '../lib/parse.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { parseId, parseInteger, parseOptional } from '../lib/flags/parse.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
 import { followDeployment, printSummary } from './deployment.js';
 import { addRolloutOptions, parseRolloutFlags, type RolloutFlags } from './rollout.js';
 

@@ -2,7 +2,7 @@ import { realpathSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { toLocalName } from '../../model/application.js';
-import { formatDifference, formatValue } from '../../model/differences.js';
+import { formatDifference, formatValue } from '../../model/text/differences.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';
 import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
@@ -10,7 +10,7 @@ import { print, printJson, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
 import type { DefinitionFile } from '../lib/config/definition-file.js';
-import { listOwnFlags, refuseFlags } from '../lib/flag-use.js';
+import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
 import { followDeployment, type Part, printSummary } from './deployment.js';
 import {
   addRolloutOptions,

@@ -3,11 +3,11 @@ import type { EventAction } from '../../model/event-types.js';
 import type { AuditEvent } from '../../protocol/schemas/events.js';
 import { colorizeState, formatTime, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { resolveSince } from '../lib/cluster-clock.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { resolveSince } from '../lib/date.js';
+import { omitUndefined, parseId, parseLimit, parseOptional } from '../lib/flags/parse.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
-import { omitUndefined, parseId, parseLimit, parseOptional } from '../lib/parse.js';
-import { column, formatItems } from '../lib/table.js';
+import { column, formatItems } from '../lib/text/table.js';
 
 interface Flags extends ClusterFlags {
   readonly since?: string;

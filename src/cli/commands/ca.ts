@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { Command } from 'commander';
+import { computeFingerprint } from '../../client/access/fetch-ca.js';
 import type { Client } from '../../client/client.js';
-import { computeFingerprint } from '../../client/fetch-ca.js';
 import { parseToken } from '../../protocol/token.js';
 import { UsageError } from '../../terminal/exit.js';
 import { printList } from '../../terminal/output.js';
@@ -13,7 +13,7 @@ import {
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { column, formatItems } from '../lib/table.js';
+import { column, formatItems } from '../lib/text/table.js';
 
 export function command(): Command {
   const ca = createListCommand(

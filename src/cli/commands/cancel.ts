@@ -3,7 +3,7 @@ import type { Client } from '../../client/client.js';
 import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { colorizeState } from '../../terminal/output.js';
-import { createBulkCommand, type SelectionFlags } from '../lib/task-selection.js';
+import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.js';
 
 interface Flags extends SelectionFlags {
   readonly reason?: string;

@@ -5,6 +5,7 @@ import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN, type ChannelFormat } from '../..
 import type { ChannelView, DeliveryView } from '../../protocol/schemas/channels.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { formatTime, printList, printResult } from '../../terminal/output.js';
+import { readSecret } from '../lib/access/read-secret.js';
 import {
   type ClusterFlags,
   collect,
@@ -14,9 +15,8 @@ import {
   withClient,
 } from '../lib/command.js';
 import { rethrowReadError } from '../lib/file-error.js';
-import { parseDurationFlag } from '../lib/parse.js';
-import { readSecret } from '../lib/read-secret.js';
-import { column, formatItems } from '../lib/table.js';
+import { parseDurationFlag } from '../lib/flags/parse.js';
+import { column, formatItems } from '../lib/text/table.js';
 
 interface AddFlags extends ClusterFlags {
   readonly format: ChannelFormat;

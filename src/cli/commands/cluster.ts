@@ -1,13 +1,13 @@
 import { Command, Option } from 'commander';
-import { formatWords } from '../../protocol/run-text.js';
+import { formatWords } from '../../protocol/text/run.js';
 import { UsageError } from '../../terminal/exit.js';
 import { continueOnOutputError } from '../../terminal/output.js';
 import { readCredentials } from '../../terminal/token-file.js';
+import { recoveryKeyOption } from '../lib/access/recovery-key.js';
 import { collect } from '../lib/command.js';
 import { listSettings } from '../lib/config/configuration.js';
 import { confirm } from '../lib/confirm.js';
-import { parseDurationFlag } from '../lib/parse.js';
-import { recoveryKeyOption } from '../lib/recovery-key.js';
+import { parseDurationFlag } from '../lib/flags/parse.js';
 
 interface Flags {
   readonly create?: boolean;
@@ -220,6 +220,6 @@ export async function listKnownSettings() {
 }
 
 async function loadClusterFile(path: string) {
-  const { readClusterFile } = await import('../../installer/file.js');
+  const { readClusterFile } = await import('../../installer/cluster-file.js');
   return readClusterFile(path, await listKnownSettings());
 }

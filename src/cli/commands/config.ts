@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { nearest } from '../../protocol/nearest.js';
+import { nearest } from '../../protocol/did-you-mean.js';
 import { parseToken } from '../../protocol/token.js';
 import { print, printList, printStderr } from '../../terminal/output.js';
 import { jsonOption } from '../lib/command.js';
@@ -9,7 +9,7 @@ import {
   type ResolvedConfig,
   type Setting,
 } from '../lib/config/configuration.js';
-import { column, formatItems } from '../lib/table.js';
+import { column, formatItems } from '../lib/text/table.js';
 
 /** The module of a process that has a configuration. */
 interface ProcessModule {

@@ -9,9 +9,9 @@ import {
   withClient,
 } from '../lib/command.js';
 import { DashboardProxy } from '../lib/dashboard-proxy.js';
-import { untilStopped } from '../lib/lifetime.js';
+import { parseInteger } from '../lib/flags/parse.js';
 import { findOtherManagers } from '../lib/other-managers.js';
-import { parseInteger } from '../lib/parse.js';
+import { untilStopped } from '../lib/processes/lifetime.js';
 
 interface Flags extends ClusterFlags {
   readonly port: string;

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { createBulkCommand } from '../lib/task-selection.js';
+import { createBulkCommand } from '../lib/tasks/selection.js';
 
 export const command = (): Command =>
   createBulkCommand({

@@ -5,8 +5,8 @@
  */
 
 import type { Client } from '../../client/client.js';
-import { DeploymentError } from '../../client/deployment.js';
-import { formatRelease } from '../../model/differences.js';
+import { DeploymentError } from '../../client/services/deployment.js';
+import { formatRelease } from '../../model/text/differences.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';

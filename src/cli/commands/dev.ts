@@ -9,9 +9,9 @@ import { isWindows } from '../../../system/platform.js';
 import { isServing } from '../../agent/files.js';
 import type { QuorateClient } from '../../client/index.js';
 import { type Alert, isSameAlert } from '../../model/alert.js';
-import { pluralize } from '../../model/counts.js';
-import { shellQuote } from '../../protocol/run-text.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
+import { shellQuote } from '../../protocol/text/run.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { packageRoot } from '../../shared/package.js';
 import { tryParseObject } from '../../shared/try-read.js';
@@ -32,6 +32,10 @@ import {
   printJson,
   printStderr,
 } from '../../terminal/output.js';
+import { DEFAULT_MANAGERS } from '../lib/command.js';
+import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
+import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
+import { parseInteger } from '../lib/flags/parse.js';
 import {
   allocateManagers,
   asChild,
@@ -39,13 +43,9 @@ import {
   formatExit,
   type LocalManager,
   managerArgs,
-} from '../lib/children.js';
-import { DEFAULT_MANAGERS } from '../lib/command.js';
-import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
-import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
-import { formatAlert } from '../lib/describe.js';
-import { formatOwnCommand, untilStopped } from '../lib/lifetime.js';
-import { parseInteger } from '../lib/parse.js';
+} from '../lib/processes/children.js';
+import { formatOwnCommand, untilStopped } from '../lib/processes/lifetime.js';
+import { formatAlert } from '../lib/text/describe.js';
 
 interface Flags {
   managers: string;

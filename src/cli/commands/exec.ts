@@ -5,9 +5,9 @@ import type { Client } from '../../client/client.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
 import { continueOnOutputError, printJson, printStderr } from '../../terminal/output.js';
+import { resolveId } from '../lib/application-names.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { resolveId } from '../lib/names.js';
-import { parseId, parseOptional } from '../lib/parse.js';
+import { parseId, parseOptional } from '../lib/flags/parse.js';
 
 interface Flags extends ClusterFlags {
   readonly instance?: string;

@@ -3,8 +3,8 @@ import type { Explanation } from '../../protocol/schemas/tasks.js';
 import { colorize, colorizeState, printResult } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseId } from '../lib/parse.js';
-import { formatTable } from '../lib/table.js';
+import { parseId } from '../lib/flags/parse.js';
+import { formatTable } from '../lib/text/table.js';
 
 export const command = (): Command =>
   createClusterCommand(

@@ -1,8 +1,8 @@
 /** `quorate failures` groups tasks by their errors. A fingerprint identifies each group. */
 import { type Command, Option } from 'commander';
 import type { Client, ErrorGroupList, FailureFilter } from '../../client/client.js';
-import { pluralize } from '../../model/counts.js';
-import type { ErrorGroup, FailureCount } from '../../model/error-groups.js';
+import type { ErrorGroup, FailureCount } from '../../model/tasks/error-groups.js';
+import { pluralize } from '../../model/text/counts.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
@@ -13,18 +13,18 @@ import {
   printStderr,
 } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { refuseFlags, refuseRepeats } from '../lib/flag-use.js';
-import { parseLimit } from '../lib/parse.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { parseLimit } from '../lib/flags/parse.js';
+import { refuseFlags, refuseRepeats } from '../lib/flags/unused-flags.js';
 import {
   checkFilter,
   createKindOption,
   type FilterFlags,
   resolveFilter,
-} from '../lib/task-filter.js';
-import { applyToMatches } from '../lib/task-selection.js';
+} from '../lib/tasks/filter.js';
+import { applyToMatches } from '../lib/tasks/selection.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
 import { RETRY } from './retry.js';
 
 interface Flags

@@ -5,9 +5,9 @@ import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { printResult } from '../../terminal/output.js';
 import { outOption } from '../../terminal/token-file.js';
+import { withFirstCredentials } from '../lib/access/first-credentials.js';
+import { recoveryKeyOption } from '../lib/access/recovery-key.js';
 import { jsonOption } from '../lib/command.js';
-import { withFirstCredentials } from '../lib/first-credentials.js';
-import { recoveryKeyOption } from '../lib/recovery-key.js';
 
 interface Flags {
   readonly dataDir: string;

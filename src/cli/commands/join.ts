@@ -1,7 +1,7 @@
 import { Command } from 'commander';
 import { getStartCommand } from '../../agent/files.js';
-import { createHttpTransport } from '../../client/http-call.js';
-import { writeJoinToken } from '../../manager/bootstrap/enter.js';
+import { createHttpTransport } from '../../client/transport/http-call.js';
+import { writeJoinToken } from '../../manager/bootstrap/enter-cluster.js';
 import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-intent.js';
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
 import { systemClock } from '../../shared/clock.js';
@@ -9,7 +9,7 @@ import { systemRandom } from '../../shared/random.js';
 import { printResult } from '../../terminal/output.js';
 import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { jsonOption } from '../lib/command.js';
-import { parseManagerAddresses } from '../lib/parse.js';
+import { parseManagerAddresses } from '../lib/flags/parse.js';
 
 interface Flags {
   readonly dataDir: string;

@@ -1,14 +1,14 @@
 import { type Command, Option } from 'commander';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { printResult, printStderr } from '../../terminal/output.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import { type ClusterFlags, createListCommand, tryRead, withClient } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
-import { listOwnFlags, refuseFlags } from '../lib/flag-use.js';
+import { parseId, parseLimit } from '../lib/flags/parse.js';
+import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
-import { parseId, parseLimit } from '../lib/parse.js';
-import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/task-filter.js';
-import { describeUsage } from '../lib/usage.js';
+import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/tasks/filter.js';
+import { formatTaskDetail, formatTaskTable } from '../lib/text/describe.js';
+import { describeUsage } from '../lib/text/resource-usage.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';

@@ -2,8 +2,8 @@
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { Client } from '../../client/client.js';
-import { createHttpTransport } from '../../client/http-call.js';
-import { pluralize } from '../../model/counts.js';
+import { createHttpTransport } from '../../client/transport/http-call.js';
+import { pluralize } from '../../model/text/counts.js';
 import { withSystemCa } from '../../protocol/token.js';
 import {
   type Contexts,
@@ -21,11 +21,11 @@ import {
 } from '../../terminal/token-file.js';
 import { findTunnel, jsonOption, openTunnel, requestTimeoutOption } from '../lib/command.js';
 import { isDataDirectory, requireAccess } from '../lib/config/agents.js';
-import { CONNECTION_FLAGS, refuseFlags } from '../lib/flag-use.js';
+import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/flags/parse.js';
+import { CONNECTION_FLAGS, refuseFlags } from '../lib/flags/unused-flags.js';
 import { ListCommand } from '../lib/list-command.js';
 import { findOtherManagers } from '../lib/other-managers.js';
-import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
-import { column, formatItems } from '../lib/table.js';
+import { column, formatItems } from '../lib/text/table.js';
 
 interface Flags {
   readonly context?: string;

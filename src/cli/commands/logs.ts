@@ -2,22 +2,22 @@
 import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { LogChunk, LogOptions } from '../../client/logs.js';
-import { pluralize } from '../../model/counts.js';
+import type { LogChunk, LogOptions } from '../../client/tasks/logs.js';
+import { pluralize } from '../../model/text/counts.js';
 import { UsageError } from '../../terminal/exit.js';
 import { colorize, printJson, printStderr } from '../../terminal/output.js';
+import { parseSince } from '../lib/cluster-clock.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseSince } from '../lib/date.js';
-import { formatLineTime } from '../lib/log-lines.js';
-import { parseId, parseInteger } from '../lib/parse.js';
-import { printStream } from '../lib/print-stream.js';
+import { parseId, parseInteger } from '../lib/flags/parse.js';
+import { formatLineTime } from '../lib/tasks/log-lines.js';
+import { printStream } from '../lib/tasks/print-stream.js';
 import {
   createLinePrinter,
   describeGaps,
   type LogPrinter,
   WorkflowLogs,
-} from '../lib/workflow-logs.js';
-import { followWorkflow } from '../lib/workflow-progress.js';
+} from '../lib/workflows/logs.js';
+import { followWorkflow } from '../lib/workflows/progress.js';
 
 export interface TimeFlags {
   readonly since?: string;

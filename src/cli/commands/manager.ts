@@ -17,8 +17,8 @@ import {
   type ServiceFlags,
   TUNING_GROUP,
 } from '../lib/config/configuration.js';
-import { type ShutdownReason, stopWithin } from '../lib/lifetime.js';
-import { serviceManager } from '../lib/sd-notify.js';
+import { type ShutdownReason, stopWithin } from '../lib/processes/lifetime.js';
+import { serviceManager } from '../lib/processes/sd-notify.js';
 
 export type Flags = ManagerOptions & ServiceFlags & { readonly tokenFile?: string };
 
@@ -175,8 +175,8 @@ function addTuningOptions(manager: Command): void {
 /** For `quorate config check`: makes all checks of the manager that need no network. */
 export async function check(flags: Flags): Promise<string> {
   const { parseManagerOptions } = await import('../../manager/options.js');
-  const { withMemberName } = await import('../../manager/member-name.js');
-  const { inspectDirectory } = await import('../../manager/bootstrap/enter.js');
+  const { withMemberName } = await import('../../manager/stored-name.js');
+  const { inspectDirectory } = await import('../../manager/bootstrap/enter-cluster.js');
   const { settings, expected } = parseManagerOptions(await withMemberName(flags));
   await inspectDirectory(settings, {
     expected,

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import { formatManagerRole } from '../../protocol/manager-text.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
+import { formatManagerRole } from '../../protocol/text/managers.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { updateContextManagers } from '../../terminal/contexts.js';
 import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.js';
@@ -21,8 +21,8 @@ import {
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
-import { column, formatItems, numberColumn } from '../lib/table.js';
+import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/flags/parse.js';
+import { column, formatItems, numberColumn } from '../lib/text/table.js';
 
 const POLL_MS = 200;
 

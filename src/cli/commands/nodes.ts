@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import { describeImmovableInstance, waitUntilDrained } from '../../client/drain.js';
-import { pluralize } from '../../model/counts.js';
-import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
+import { describeImmovableInstance, waitUntilDrained } from '../../client/drain-node.js';
+import { NODE_ORDERS, type NodeOrder } from '../../model/nodes/sort-order.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { systemClock } from '../../shared/clock.js';
 import {
@@ -15,6 +15,7 @@ import {
   printResult,
   printStderr,
 } from '../../terminal/output.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import {
   CHANGES_STAY,
   type ClusterFlags,
@@ -24,11 +25,10 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
-import { refuseFlags } from '../lib/flag-use.js';
-import { parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
-import { formatRunTimes } from '../lib/times.js';
+import { parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.js';
+import { refuseFlags } from '../lib/flags/unused-flags.js';
+import { formatRunTimes } from '../lib/queues/task-times.js';
+import { formatNodeFailures, formatNodeTable } from '../lib/text/describe.js';
 
 interface ListFlags extends ClusterFlags {
   readonly text?: string;

@@ -1,8 +1,8 @@
 import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Client } from '../../client/client.js';
-import { getSocketPath } from '../../client/unix-socket.js';
-import { shellQuote } from '../../protocol/run-text.js';
+import { getSocketPath } from '../../client/transport/unix-socket.js';
+import { shellQuote } from '../../protocol/text/run.js';
 import { packageRoot } from '../../shared/package.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { updateContextManagers } from '../../terminal/contexts.js';

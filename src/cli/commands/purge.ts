@@ -1,12 +1,12 @@
 import { type Command, Option } from 'commander';
-import { pluralize } from '../../model/counts.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
 import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { refuseRepeats } from '../lib/flag-use.js';
-import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
-import { ProgressBar } from '../lib/progress.js';
-import { createKindOption } from '../lib/task-filter.js';
+import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.js';
+import { refuseRepeats } from '../lib/flags/unused-flags.js';
+import { createKindOption } from '../lib/tasks/filter.js';
+import { ProgressBar } from '../lib/text/progress-bar.js';
 
 interface Flags extends ClusterFlags, PurgeFilter {
   readonly olderThan: string;

@@ -3,12 +3,12 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { QUEUE_ROWS } from '../../model/options/queue.js';
 import { NO_LIMITS } from '../../model/queue.js';
-import { formatResume } from '../../protocol/queue-text.js';
 import type { GroupView, QueueView } from '../../protocol/schemas/queues.js';
+import { formatResume } from '../../protocol/text/queues.js';
 import { UsageError } from '../../terminal/exit.js';
 import { printStderr } from '../../terminal/output.js';
-import { listOwnFlags, refuseFlags } from '../lib/flag-use.js';
-import { parseFlags } from '../lib/option-flags.js';
+import { parseFlags } from '../lib/flags/from-options.js';
+import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
 
 export interface GroupAction {
   /** The description of --group. */

@@ -6,11 +6,10 @@
 
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import { formatExactDuration } from '../../model/durations.js';
 import { formatOptions } from '../../model/options/option.js';
 import { QUEUE_ROWS } from '../../model/options/queue.js';
-import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
-import { formatStarvation } from '../../protocol/queue-text.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.js';
+import { formatExactDuration } from '../../model/text/durations.js';
 import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
 import {
   GROUP_ORDERS,
@@ -18,6 +17,7 @@ import {
   type QueueOptions,
   type QueueView,
 } from '../../protocol/schemas/queues.js';
+import { formatStarvation } from '../../protocol/text/queues.js';
 import { UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
@@ -35,13 +35,13 @@ import {
   createListCommand,
   withClient,
 } from '../lib/command.js';
-import { refuseRepeats } from '../lib/flag-use.js';
-import { formatGroup, formatGroups } from '../lib/group-table.js';
-import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-flags.js';
-import { parseId } from '../lib/parse.js';
-import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queue-table.js';
-import { type FieldRow, formatFields, formatTable } from '../lib/table.js';
-import { formatPercentiles, formatSlowest } from '../lib/times.js';
+import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/flags/from-options.js';
+import { parseId } from '../lib/flags/parse.js';
+import { refuseRepeats } from '../lib/flags/unused-flags.js';
+import { formatGroup, formatGroups } from '../lib/queues/group-table.js';
+import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queues/table.js';
+import { formatPercentiles, formatSlowest } from '../lib/queues/task-times.js';
+import { type FieldRow, formatFields, formatTable } from '../lib/text/table.js';
 import {
   type GroupAction,
   LIMIT_GROUP,
@@ -170,7 +170,7 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   if (used.some((queue) => queue.name === name)) return null;
 
   const others = queues.map((queue) => queue.name).filter((other) => other !== name);
-  const { nearest } = await import('../../protocol/nearest.js');
+  const { nearest } = await import('../../protocol/did-you-mean.js');
   const meant = nearest(name, others);
   const isListed = queues.some((queue) => queue.name === name);
   // The queue exists and resembles no other queue, so it is probably just empty.

@@ -3,10 +3,10 @@ import {
   ABORTED_STEPS_CHOICES,
   ABORTED_STEPS_FLAG,
   type AbortedStepsChoice,
-} from '../../model/history.js';
+} from '../../model/steps/history.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { colorizeState, printStderr } from '../../terminal/output.js';
-import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/task-selection.js';
+import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/tasks/selection.js';
 
 const MAX_SHOWN = 10;
 

@@ -1,12 +1,12 @@
 /** Lets a command wait for a rollout, which replaces the instances of a service by new ones. */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { RolloutError } from '../../client/rollout.js';
-import { describeProbationWait, formatProbation } from '../../protocol/probation-text.js';
+import { RolloutError } from '../../client/services/rollout.js';
 import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
+import { describeProbationWait, formatProbation } from '../../protocol/text/probation.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
-import { parseDurationFlag } from '../lib/parse.js';
+import { parseDurationFlag } from '../lib/flags/parse.js';
 
 export interface RolloutFlags {
   readonly detach?: boolean;

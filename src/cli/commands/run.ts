@@ -1,14 +1,14 @@
 /**
  * `quorate run` makes a task in the cluster behave like a local command. It submits the task,
  * prints the task's output as it arrives, and exits with the task's exit code. Meanwhile it reports
- * the task's state on stderr (lib/task-progress.ts), and Ctrl-C cancels the task
- * (lib/interruption.ts).
+ * the task's state on stderr (lib/tasks/progress.ts), and Ctrl-C cancels the task
+ * (lib/tasks/interruption.ts).
  */
 
 import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { getGiveUpOptions, getSuccessor } from '../../client/join.js';
+import { getGiveUpOptions, getSuccessor } from '../../client/tasks/shared-task.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
@@ -23,11 +23,11 @@ import {
 import { formatErrorLine } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { uuidv7 } from '../lib/ids.js';
-import { Interruption } from '../lib/interruption.js';
-import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/task-flags.js';
-import { printStates } from '../lib/task-progress.js';
-import { isWorkflowFile, readWorkflowFile } from '../lib/workflow-file.js';
-import { followWorkflow, formatCounts } from '../lib/workflow-progress.js';
+import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.js';
+import { Interruption } from '../lib/tasks/interruption.js';
+import { printStates } from '../lib/tasks/progress.js';
+import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.js';
+import { followWorkflow, formatCounts } from '../lib/workflows/progress.js';
 import { printLog } from './logs.js';
 
 interface Flags extends ClusterFlags, TaskFlags {

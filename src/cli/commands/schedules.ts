@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
-import { pluralize } from '../../model/counts.js';
 import { having } from '../../model/options/option.js';
 import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
 import { TASK_ROWS } from '../../model/options/task.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { UsageError } from '../../terminal/exit.js';
 import {
@@ -12,6 +12,8 @@ import {
   printList,
   printResult,
 } from '../../terminal/output.js';
+import { formatByApplication, resolveId } from '../lib/application-names.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import {
   type ClusterFlags,
   createChangeCommand,
@@ -19,15 +21,13 @@ import {
   createListCommand,
   withClient,
 } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { formatRun } from '../lib/describe.js';
-import { refuseFlags } from '../lib/flag-use.js';
-import { formatByApplication, resolveId } from '../lib/names.js';
-import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/option-flags.js';
-import { parseId } from '../lib/parse.js';
-import { column, formatFields, numberColumn } from '../lib/table.js';
-import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/task-flags.js';
-import { readWorkflowFile } from '../lib/workflow-file.js';
+import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/flags/from-options.js';
+import { parseId } from '../lib/flags/parse.js';
+import { refuseFlags } from '../lib/flags/unused-flags.js';
+import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.js';
+import { formatRun } from '../lib/text/describe.js';
+import { column, formatFields, numberColumn } from '../lib/text/table.js';
+import { readWorkflowFile } from '../lib/workflows/file.js';
 
 type ListFlags = ClusterFlags & { readonly failing?: boolean };
 

@@ -6,6 +6,7 @@ import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
 import type { SecretView } from '../../protocol/schemas/secrets.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatTime, printList, printResult, printStderr } from '../../terminal/output.js';
+import { readSecret } from '../lib/access/read-secret.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -14,9 +15,8 @@ import {
   withClient,
 } from '../lib/command.js';
 import { parseEnvFile } from '../lib/config/env-file.js';
-import { parseInteger, parseOptional } from '../lib/parse.js';
-import { readSecret } from '../lib/read-secret.js';
-import { column, formatItems, numberColumn } from '../lib/table.js';
+import { parseInteger, parseOptional } from '../lib/flags/parse.js';
+import { column, formatItems, numberColumn } from '../lib/text/table.js';
 
 export const command = (): Command =>
   createListCommand('secrets', 'No command shows the value of a secret.')

@@ -5,10 +5,10 @@ import { QuorateError } from '../../protocol/errors.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { printResult, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { resolveId } from '../lib/application-names.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { formatLineTime, LogLines } from '../lib/log-lines.js';
-import { resolveId } from '../lib/names.js';
-import { parseInteger, parseOptional } from '../lib/parse.js';
+import { parseInteger, parseOptional } from '../lib/flags/parse.js';
+import { formatLineTime, LogLines } from '../lib/tasks/log-lines.js';
 import {
   addTimeOptions,
   MAX_LINES,

@@ -4,12 +4,12 @@
  */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { formatDifference, formatRelease } from '../../model/differences.js';
 import { MAX_REPLICAS } from '../../model/options/service.js';
-import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
-import { listAddresses } from '../../protocol/instance-text.js';
+import { UNAVAILABLE_USAGE } from '../../model/tasks/usage.js';
+import { formatDifference, formatRelease } from '../../model/text/differences.js';
 import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import type { Usage } from '../../protocol/schemas/usage.js';
+import { listAddresses } from '../../protocol/text/instances.js';
 import {
   formatDuration,
   formatTime,
@@ -18,6 +18,8 @@ import {
   printStderr,
 } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { formatByApplication, resolveId } from '../lib/application-names.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -26,12 +28,10 @@ import {
   tryRead,
   withClient,
 } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { refuseFlags } from '../lib/flag-use.js';
-import { formatByApplication, resolveId } from '../lib/names.js';
-import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
-import { describeGrowth, usageColumns } from '../lib/usage.js';
+import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.js';
+import { refuseFlags } from '../lib/flags/unused-flags.js';
+import { describeGrowth, usageColumns } from '../lib/text/resource-usage.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
 import { createExecCommand } from './exec.js';
 import {
   addRolloutOptions,

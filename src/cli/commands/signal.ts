@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { parsePayload } from '../../model/json-numbers.js';
+import { parsePayload } from '../../model/util/json-numbers.js';
 import { UsageError } from '../../terminal/exit.js';
 import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseId } from '../lib/parse.js';
+import { omitUndefined, parseId } from '../lib/flags/parse.js';
 
 type Flags = ClusterFlags & { readonly requestId?: string };
 

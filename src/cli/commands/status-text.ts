@@ -1,11 +1,11 @@
 /** The text that `quorate status` prints for people. */
 import { type Alert, getRunbookPath } from '../../model/alert.js';
-import { formatFailureTolerance, formatManagerRole } from '../../protocol/manager-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import type { ManagerView } from '../../protocol/schemas/managers.js';
+import { formatFailureTolerance, formatManagerRole } from '../../protocol/text/managers.js';
 import { colorize, colorizeState, formatCount, formatMemory } from '../../terminal/output.js';
-import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/text/describe.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
 import { formatLastBackup } from './backups/text.js';
 import { formatClusterVersion } from './upgrade.js';
 

@@ -3,7 +3,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { TasksRejectedError } from '../../client/errors.js';
-import { pluralize } from '../../model/counts.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import {
   EXIT,
@@ -28,7 +28,6 @@ import {
   withClient,
 } from '../lib/command.js';
 import { uuidv7 } from '../lib/ids.js';
-import { ProgressBar } from '../lib/progress.js';
 import {
   addTaskOptions,
   buildTaskRequest,
@@ -36,10 +35,11 @@ import {
   rejectSingleTaskFlags,
   type TaskFlags,
   taskDefaults,
-} from '../lib/task-flags.js';
-import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/task-lines.js';
-import { isWorkflowFile, readWorkflowFile } from '../lib/workflow-file.js';
-import { followWorkflow } from '../lib/workflow-progress.js';
+} from '../lib/tasks/flags.js';
+import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.js';
+import { ProgressBar } from '../lib/text/progress-bar.js';
+import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.js';
+import { followWorkflow } from '../lib/workflows/progress.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   file?: string;

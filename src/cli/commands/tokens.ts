@@ -1,14 +1,16 @@
 import { type Command, Option } from 'commander';
 import { Client } from '../../client/client.js';
-import { createHttpTransport } from '../../client/http-call.js';
-import type { Leftover } from '../../model/access.js';
-import { ROLES, type Role } from '../../model/access.js';
+import { createHttpTransport } from '../../client/transport/http-call.js';
+import type { Leftover } from '../../model/access/credentials.js';
+import { ROLES, type Role } from '../../model/access/credentials.js';
 import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
 import { withSystemCa } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatDuration, printList, printResult } from '../../terminal/output.js';
 import { createTokenFile, outOption, systemCaOption } from '../../terminal/token-file.js';
+import { withPendingSecret } from '../lib/access/pending-secret.js';
+import { clusterNowMs, fetchClusterClock } from '../lib/cluster-clock.js';
 import {
   type ClusterFlags,
   collect,
@@ -16,12 +18,10 @@ import {
   createListCommand,
   withClient,
 } from '../lib/command.js';
-import { clusterNowMs, fetchClusterClock } from '../lib/date.js';
-import { formatLabels } from '../lib/describe.js';
-import { refuseFlags } from '../lib/flag-use.js';
-import { parseDurationFlag, parseId, parsePairs } from '../lib/parse.js';
-import { withPendingSecret } from '../lib/pending-secret.js';
-import { column, formatItems } from '../lib/table.js';
+import { parseDurationFlag, parseId, parsePairs } from '../lib/flags/parse.js';
+import { refuseFlags } from '../lib/flags/unused-flags.js';
+import { formatLabels } from '../lib/text/describe.js';
+import { column, formatItems } from '../lib/text/table.js';
 
 interface CreateFlags extends ClusterFlags {
   readonly role: Role;
@@ -209,7 +209,7 @@ const reset = (): Command =>
     .action(async (flags: ClusterFlags & { readonly dataDir: string; readonly out?: string }) => {
       const { dataDir } = flags;
       // The console key is an admin token in the data directory, which only that manager accepts.
-      const { readConsoleKey } = await import('../../manager/keys/console.js');
+      const { readConsoleKey } = await import('../../manager/keys/console-key.js');
       const key = readConsoleKey(dataDir);
       if (key === null)
         throw new UsageError(

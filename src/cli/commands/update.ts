@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
 import type { TaskUpdate } from '../../protocol/schemas/tasks.js';
 import { UsageError } from '../../terminal/exit.js';
-import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
-import { createBulkCommand, type SelectionFlags } from '../lib/task-selection.js';
+import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.js';
+import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.js';
 
 interface Flags extends SelectionFlags {
   readonly priority?: string;

@@ -3,8 +3,8 @@ import type { Verification } from '../../protocol/schemas/managers.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
 import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseDurationFlag } from '../lib/parse.js';
-import { formatTable } from '../lib/table.js';
+import { parseDurationFlag } from '../lib/flags/parse.js';
+import { formatTable } from '../lib/text/table.js';
 
 export const command = (): Command =>
   createClusterCommand(

@@ -2,10 +2,12 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.js';
-import { formatBackupStatus } from '../../protocol/volume-text.js';
+import { formatBackupStatus } from '../../protocol/text/volumes.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
 import { formatBytes, formatTime, printList, printResult } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { formatByApplication, resolveId } from '../lib/application-names.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -13,10 +15,8 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { formatByApplication, resolveId } from '../lib/names.js';
-import { parseId } from '../lib/parse.js';
-import { column, formatFields, formatItems } from '../lib/table.js';
+import { parseId } from '../lib/flags/parse.js';
+import { column, formatFields, formatItems } from '../lib/text/table.js';
 import { backupCommand, backupsCommand, restoreCommand } from './backups/volumes.js';
 
 export const command = (): Command =>

@@ -1,7 +1,7 @@
-/** `quorate worker` runs a worker until it is stopped. lib/worker-flags.ts checks its flags. */
+/** `quorate worker` runs a worker until it is stopped. lib/flags/worker.ts checks its flags. */
 
 import { Command, Option } from 'commander';
-import { pluralize } from '../../model/counts.js';
+import { pluralize } from '../../model/text/counts.js';
 import { nameOf } from '../../protocol/flag-names.js';
 import { EXIT, ExitError, formatError, invalidConfig, UsageError } from '../../terminal/exit.js';
 import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
@@ -15,15 +15,15 @@ import { findOwnInstance } from '../../worker/own-instance.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { collect, managersOption } from '../lib/command.js';
 import { addServiceOptions, configurable } from '../lib/config/configuration.js';
-import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
-import { serviceManager } from '../lib/sd-notify.js';
 import {
   type Flags,
   type parseNodeFlags,
   parseWorkerFlags,
   runsInMainThread,
   toHandlersUrl,
-} from '../lib/worker-flags.js';
+} from '../lib/flags/worker.js';
+import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/processes/lifetime.js';
+import { serviceManager } from '../lib/processes/sd-notify.js';
 
 export const command = (): Command => configurable(createCommand(), serve);
 

@@ -13,14 +13,14 @@ import {
   printStderr,
 } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
+import { clusterNowMs } from '../lib/cluster-clock.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { formatDependencies, formatLabels, formatNoNode } from '../lib/describe.js';
+import { parseId, parseLimit } from '../lib/flags/parse.js';
 import { printFirst } from '../lib/list-command.js';
-import { parseId, parseLimit } from '../lib/parse.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
-import { formatMemberId } from '../lib/workflow-logs.js';
-import { countEnded, formatCounts, formatMemberState } from '../lib/workflow-progress.js';
+import { formatDependencies, formatLabels, formatNoNode } from '../lib/text/describe.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
+import { formatMemberId } from '../lib/workflows/logs.js';
+import { countEnded, formatCounts, formatMemberState } from '../lib/workflows/progress.js';
 
 interface Flags extends ClusterFlags {
   limit: string;

@@ -21,7 +21,7 @@
 import { Command, Option } from 'commander';
 import { readAccess } from '../../agent/files.js';
 import { Client } from '../../client/client.js';
-import { createHttpTransport } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/transport/http-call.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import { systemClock } from '../../shared/clock.js';
@@ -41,6 +41,8 @@ import {
   readCredentials,
   tokenFileOption,
 } from '../../terminal/token-file.js';
+import { resolveId } from './application-names.js';
+import { updateClusterClock } from './cluster-clock.js';
 import {
   chooseLocalAgent,
   findAgents,
@@ -53,11 +55,9 @@ import {
   waitForAgent,
 } from './config/agents.js';
 import { findPeers } from './config/local-peers.js';
-import { updateClusterClock } from './date.js';
-import { refuseLoginIfEmpty } from './empty-variables.js';
+import { refuseLoginIfEmpty } from './flags/empty-variables.js';
+import { parseDurationFlag, parseId, parseManagerAddresses } from './flags/parse.js';
 import { ListCommand } from './list-command.js';
-import { resolveId } from './names.js';
-import { parseDurationFlag, parseId, parseManagerAddresses } from './parse.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 /** Where `quorate dev` and the README put the next managers of that cluster. */

@@ -9,10 +9,10 @@ import {
 } from 'node:http';
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import { createTrust, type Trust } from '../../client/trust.js';
-import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
+import { createTrust, type Trust } from '../../client/access/trust.js';
+import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
+import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/dashboard-pages.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
-import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pages.js';
 import type { Route } from '../../protocol/routes/route.js';
 import { routes } from '../../protocol/routes.js';
 import { bearer, loginHeader } from '../../protocol/token.js';

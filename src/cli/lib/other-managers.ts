@@ -1,5 +1,5 @@
 import type { Client } from '../../client/client.js';
-import { createAddressPolicy } from '../../client/learned-address.js';
+import { createAddressPolicy } from '../../client/managers/learned-address.js';
 import { pinsCa } from '../../protocol/token.js';
 import { systemClock, waitAtMost } from '../../shared/clock.js';
 

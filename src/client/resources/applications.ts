@@ -3,8 +3,8 @@ import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import { randomString } from '../../shared/random.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
-import { type DeploymentOptions, waitForDeployment } from '../deployment.js';
 import { createList, type List } from '../list.js';
+import { type DeploymentOptions, waitForDeployment } from '../services/deployment.js';
 
 /**
  * An application, with the ids of what it owns and the caller can see.

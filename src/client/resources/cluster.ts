@@ -10,8 +10,8 @@ import type { Verification } from '../../protocol/schemas/managers.js';
 import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
 import type { Usage } from '../../protocol/schemas/usage.js';
 import type { Caller } from '../caller.js';
-import { retryThroughProxy } from '../retry.js';
-import { type VerifyOptions, verifyState } from '../verify.js';
+import { type VerifyOptions, verifyState } from '../managers/verify-state.js';
+import { retryThroughProxy } from '../transport/retry.js';
 
 /** The calls that also work without a leader wait at most this long to learn who leads. */
 const FIND_LEADER_MS = 1000;

@@ -2,7 +2,7 @@ import type { QueryOf } from '../../protocol/http.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
-import { type DrainOptions, type DrainSource, waitUntilDrained } from '../drain.js';
+import { type DrainOptions, type DrainSource, waitUntilDrained } from '../drain-node.js';
 import type { List } from '../list.js';
 
 /** `client.nodes`: the workers that have joined the cluster. */

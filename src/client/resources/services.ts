@@ -9,10 +9,10 @@ import type {
 import { randomString } from '../../shared/random.js';
 import { type Caller, checkFinite } from '../caller.js';
 import { checkOptions } from '../check-options.js';
-import { type ExecOptions, type ExecResult, runCommand } from '../exec.js';
 import type { WithRun } from '../handler-types.js';
 import type { List } from '../list.js';
-import { type RolloutOptions, waitForRollout } from '../rollout.js';
+import { type ExecOptions, type ExecResult, runCommand } from '../services/exec.js';
+import { type RolloutOptions, waitForRollout } from '../services/rollout.js';
 import { expandDefinition } from '../short-forms.js';
 
 /**

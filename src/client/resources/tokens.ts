@@ -6,7 +6,7 @@ import { randomString, systemRandom } from '../../shared/random.js';
 import { type Caller, checkFinite, isRejectedRepeat } from '../caller.js';
 import { requireFields, requireValues } from '../check-options.js';
 import type { List } from '../list.js';
-import { toQuery } from '../request.js';
+import { toQuery } from '../transport/request.js';
 
 /** `client.tokens`: the credentials of people, programs and nodes. */
 export class TokensApi {

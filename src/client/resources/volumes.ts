@@ -6,7 +6,7 @@ import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/sc
 import { type Caller, isRejectedRepeat } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import { createList, type List } from '../list.js';
-import type { OperationResult } from '../retry.js';
+import type { OperationResult } from '../transport/retry.js';
 
 /**
  * For the calls that wait for a task which backs up or restores volumes.

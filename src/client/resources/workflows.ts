@@ -10,9 +10,9 @@ import type {
 import type { Caller } from '../caller.js';
 import type { AnyWork, TaskWithId, WorkflowOf } from '../handler-types.js';
 import type { List } from '../list.js';
-import { isConclusive, mayHaveBeenSubmitted } from '../refused-repeat.js';
 import { expandDefinition } from '../short-forms.js';
-import type { GetTaskOptions } from '../wait.js';
+import { isConclusive, mayHaveBeenSubmitted } from '../tasks/refused-repeat.js';
+import type { GetTaskOptions } from '../tasks/wait.js';
 
 export type AnyWorkflow = Omit<WorkflowRequest, 'tasks'> & {
   readonly tasks: readonly TaskWithId[];

@@ -24,7 +24,7 @@
  */
 
 import { type EventPosition, TASK_STATE_CODES } from '../../model/event.js';
-import type { TaskState } from '../../model/model.js';
+import type { TaskState } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
 
 export const EVENTS_VERSION = 2;

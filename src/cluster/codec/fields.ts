@@ -1,10 +1,10 @@
 /*
  * Compares, writes and reads objects by their *table*, which is an object that has the default of
- * each field, such as NEW_STATUS in model/model.ts. Records store only the fields that differ from
+ * each field, such as NEW_STATUS in model/task.ts. Records store only the fields that differ from
  * the table.
  */
 
-import type { Json } from '../../model/model.js';
+import type { Json } from '../../model/task.js';
 import { CodecError } from './bytes.js';
 import { sameJson, validateJson } from './json.js';
 

@@ -1,8 +1,8 @@
 /* Checks, measures and compares the JSON values that go into the log. */
 
-import { RawNumber } from '../../model/json-numbers.js';
-import type { Json, StoredRun } from '../../model/model.js';
 import { EMPTY_MAP, sortedKeys } from '../../model/options/types.js';
+import type { Json, StoredRun } from '../../model/task.js';
+import { RawNumber } from '../../model/util/json-numbers.js';
 
 /**
  * The deepest nesting that may enter the log. JSON.parse takes any depth, but JSON.stringify

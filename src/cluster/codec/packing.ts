@@ -8,6 +8,7 @@
  */
 
 import type { TaskId } from '../../model/ids.js';
+import { EMPTY_MAP } from '../../model/options/types.js';
 import {
   type AttemptOutcome,
   type AttemptResult,
@@ -23,9 +24,8 @@ import {
   type StoredRun,
   type TaskState,
   WORKFLOW_RUN,
-} from '../../model/model.js';
-import { EMPTY_MAP } from '../../model/options/types.js';
-import { createSpec, withOptions } from '../../model/spec.js';
+} from '../../model/task.js';
+import { createSpec, withOptions } from '../../model/tasks/spec.js';
 import { asBuffer, CodecError } from './bytes.js';
 import { type PackedFields, packFields, pickFields, sameFields } from './fields.js';
 import { formatValue, parseValue } from './payload.js';

@@ -1,12 +1,17 @@
 /*
- * Converts large inputs and results between their forms (model/payload.ts). In a request, the data
- * is in base64. In the log, the data is bytes with a checksum. In the state, the data has a record
- * of its own, and the task keeps only a *reference* to that record.
+ * Converts large inputs and results between their forms (model/tasks/payload.ts). In a request, the
+ * data is in base64. In the log, the data is bytes with a checksum. In the state, the data has a
+ * record of its own, and the task keeps only a *reference* to that record.
  */
 
 import { crc32 } from 'node:zlib';
-import type { TaskSpec } from '../../model/model.js';
-import type { EncodedPayload, Payload, SerializedValue, StoredValue } from '../../model/payload.js';
+import type { TaskSpec } from '../../model/task.js';
+import type {
+  EncodedPayload,
+  Payload,
+  SerializedValue,
+  StoredValue,
+} from '../../model/tasks/payload.js';
 import { asBuffer, CodecError } from './bytes.js';
 
 /** The size of the value's own record, or 0 if it has none. */

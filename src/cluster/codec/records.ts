@@ -12,19 +12,19 @@
  * state/entities.ts lists the other records, which are plain JSON.
  */
 
-import type { CertificateAuthority, Token } from '../../model/access.js';
+import type { CertificateAuthority, Token } from '../../model/access/credentials.js';
 import type { BackupStore } from '../../model/backups/store.js';
 import type { ClockSegment } from '../../model/dates.js';
 import type { EventPosition } from '../../model/event.js';
 import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
-import type { TaskKind } from '../../model/kind.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import {
   type FinishedState,
   type FullTask,
   TASKS_PER_UNFINISHED_PACK,
   type TaskState,
-} from '../../model/model.js';
-import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+} from '../../model/task.js';
+import type { TaskKind } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { ClusterVersion } from '../../model/versions.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
@@ -180,7 +180,7 @@ export interface FinishedHeader {
    * task's children.
    */
   readonly members: number[];
-  /** Hashes by which lists find the tasks (state/pack-header.ts). */
+  /** Hashes by which lists find the tasks (state/tasks/pack-header.ts). */
   readonly hashes: number[];
   /** The same for groups and nodes. Null if unknown, as in a pack from before 0.12.0. */
   shortHashes: string | null;

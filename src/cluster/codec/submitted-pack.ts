@@ -9,8 +9,8 @@
  */
 
 import type { Revision, TaskId } from '../../model/ids.js';
-import type { FullTask } from '../../model/model.js';
-import { createTask } from '../../model/spec.js';
+import type { FullTask } from '../../model/task.js';
+import { createTask } from '../../model/tasks/spec.js';
 import { CodecError, parseVersioned } from './bytes.js';
 import {
   isPrintableAscii,

@@ -15,8 +15,8 @@ import {
   type FullTask,
   NEW_ATTEMPT,
   NEW_STATUS,
-} from '../../model/model.js';
-import { createTask } from '../../model/spec.js';
+} from '../../model/task.js';
+import { createTask } from '../../model/tasks/spec.js';
 import type { ClusterTime } from '../../model/time.js';
 import { asBuffer, CodecError } from './bytes.js';
 import { hasDefaults, type PackedFields, packFields, pickFields } from './fields.js';

@@ -1,19 +1,19 @@
-import type { Call } from '../../model/call.js';
 import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { Revision } from '../../model/ids.js';
-import { invariant } from '../../model/invariant.js';
-import { releaseStatuses } from '../state/change-task.js';
-import { deleteDroppedHistories } from '../state/history/records.js';
-import { anyPlaceable, releaseDue } from '../state/queue.js';
-import { settleQueues } from '../state/queues/queue-table.js';
+import type { Call } from '../../model/repeated-call.js';
+import { invariant } from '../../model/util/invariant.js';
+import { settleQueues } from '../state/queues/table.js';
+import { anyPlaceable, releaseDue } from '../state/queues/waiting-tasks.js';
 import type { ApplyContext, ApplyResult, ClusterState, RecordLookup } from '../state/state.js';
+import { deleteDroppedHistories } from '../state/steps/records.js';
+import { releaseStatuses } from '../state/tasks/change.js';
 import { correctTasks } from './clock.js';
-import { failOverdueTasks } from './deadlines.js';
-import { endDueWaits } from './history/waits.js';
-import { describeApplied } from './manifest/apply-manifest.js';
-import { advanceNodes } from './nodes.js';
+import { describeApplied } from './deployments/apply-manifest.js';
+import { advanceNodes } from './nodes/registry.js';
+import { endDueWaits } from './steps/waits.js';
 import { checkPermission, getRule } from './table.js';
-import { advanceGraph } from './workflows.js';
+import { failOverdueTasks } from './tasks/deadlines.js';
+import { advanceGraph } from './workflows/advance.js';
 
 export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 

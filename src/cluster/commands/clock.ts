@@ -9,11 +9,11 @@
 
 import type { CommandOf, Outcome } from '../../model/command.js';
 import { getCorrectedMs, lastClockSegment, type Sweep } from '../../model/dates.js';
-import { changeOptions } from '../state/change-task.js';
-import { getCorrection } from '../state/corrections.js';
-import { dequeue } from '../state/queue.js';
+import { getCorrection } from '../state/clock-corrections.js';
+import { dequeue } from '../state/queues/waiting-tasks.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
-import { requeue } from './pending-tasks.js';
+import { changeOptions } from '../state/tasks/change.js';
+import { requeue } from './tasks/create.js';
 
 /** Beyond this the oldest clock segment is dropped. */
 const MAX_CLOCK_SEGMENTS = 100;

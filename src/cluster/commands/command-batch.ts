@@ -7,13 +7,13 @@
  * 4. If there are payloads (inputs and results that are stored apart), END_OF_TEXT and their bytes.
  */
 
-import { pickHints, type RetryHints } from '../../model/attempts.js';
 import type { AssignedPair, Command, CommandBatch, ReportItem } from '../../model/command.js';
-import type { HistoryWrite } from '../../model/history.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
-import type { Progress, TaskTemplate } from '../../model/model.js';
-import type { Payload } from '../../model/payload.js';
 import type { InstanceStatus } from '../../model/service.js';
+import type { HistoryWrite } from '../../model/steps/history.js';
+import type { Progress, TaskTemplate } from '../../model/task.js';
+import { pickHints, type RetryHints } from '../../model/tasks/attempts.js';
+import type { Payload } from '../../model/tasks/payload.js';
 import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.js';
 import { assertJson } from '../codec/fields.js';
 import {

@@ -1,14 +1,14 @@
 /* The table of all commands. apply.ts looks up each command here, checks it, and applies it. */
 
+import { toScope } from '../../model/access/scope.js';
 import type { Command, CommandOf, Outcome, Rejection, Subject } from '../../model/command.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { epoch, session } from '../../model/ids.js';
-import { toScope } from '../../model/scope.js';
 import { toSecretId } from '../../model/secret.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
-import { checkApplication } from '../queries/applications.js';
-import type { Reader } from '../queries/workflows.js';
+import { checkApplication } from '../queries/deployments/applications.js';
+import type { Reader } from '../queries/workflows/workflows.js';
 import type { ApplyContext } from '../state/state.js';
 import {
   addCa,
@@ -18,28 +18,7 @@ import {
   removeLogin,
   removeToken,
   setRecoveryKey,
-} from './access.js';
-import { assign } from './assignments.js';
-import { timeoutAttempt } from './attempts.js';
-import { deleteBackup, recordBackup, setBackupStore } from './backups/store.js';
-import {
-  advanceRestore,
-  backUpVolume,
-  recordVolumeBackup,
-  restoreVolume,
-} from './backups/volumes.js';
-import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
-import { setClock } from './clock.js';
-import { isJoined } from './creators.js';
-import { advanceDeployment } from './deployments/advance.js';
-import { changeServiceByHand } from './deployments/manual-changes.js';
-import { rollbackApplication } from './deployments/roll-back.js';
-import { resumeAfter } from './halts.js';
-import { signal, wake } from './history/signals.js';
-import { applyManifest } from './manifest/apply-manifest.js';
-import { issueCertificate } from './node-owners.js';
-import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
-import { pause, pauseGroup, resume, resumeGroup } from './pause.js';
+} from './access/credentials.js';
 import {
   checkCertificate,
   checkCluster,
@@ -50,23 +29,44 @@ import {
   checkServiceUpsert,
   checkTask,
   checkVolume,
-} from './permissions.js';
-import { preempt } from './preemption.js';
-import { deleteTask, purgeTasks } from './purge.js';
-import { resetQueue, upsertQueue } from './queues.js';
-import { reconcileService } from './reconcile-service.js';
-import { report } from './reports.js';
-import { retryTask, undoFinished } from './retry.js';
-import { checkRetryRights } from './retry-rights.js';
-import { catchUpSchedule, runSchedule, triggerSchedule } from './schedule-runs.js';
-import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules.js';
-import { removeSecret, revertSecret, setSecrets } from './secrets.js';
-import { upsertService } from './services.js';
-import { submit } from './submit.js';
-import { cancel, cancelUnlessStarted, expireLease } from './tasks.js';
-import { updateTask } from './update-task.js';
-import { planVersion, setVersion } from './versions.js';
-import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
+} from './access/permissions.js';
+import { deleteBackup, recordBackup, setBackupStore } from './backups/store.js';
+import {
+  advanceRestore,
+  backUpVolume,
+  recordVolumeBackup,
+  restoreVolume,
+} from './backups/volumes.js';
+import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
+import { setClock } from './clock.js';
+import { planVersion, setVersion } from './cluster-version.js';
+import { advanceDeployment } from './deployments/advance.js';
+import { applyManifest } from './deployments/apply-manifest.js';
+import { changeServiceByHand } from './deployments/manual-changes.js';
+import { rollbackApplication } from './deployments/roll-back.js';
+import { issueCertificate } from './nodes/owners.js';
+import { loseNode, registerNode, removeNode, setDraining } from './nodes/registry.js';
+import { resumeAfter } from './queues/group-halts.js';
+import { pause, pauseGroup, resume, resumeGroup } from './queues/pause.js';
+import { resetQueue, upsertQueue } from './queues/settings.js';
+import { isJoined } from './repeated-calls.js';
+import { catchUpSchedule, runSchedule, triggerSchedule } from './schedules/runs.js';
+import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules/schedules.js';
+import { reconcileService } from './services/reconcile.js';
+import { removeSecret, revertSecret, setSecrets } from './services/secrets.js';
+import { upsertService } from './services/services.js';
+import { signal, wake } from './steps/signals.js';
+import { assign } from './tasks/assign.js';
+import { timeoutAttempt } from './tasks/attempts.js';
+import { cancel, cancelUnlessStarted, expireLease } from './tasks/finish.js';
+import { preempt } from './tasks/preemption.js';
+import { deleteTask, purgeTasks } from './tasks/purge.js';
+import { report } from './tasks/reports.js';
+import { retryTask, undoFinished } from './tasks/retry.js';
+import { checkRetryRights } from './tasks/retry-rights.js';
+import { submit } from './tasks/submit.js';
+import { updateTask } from './tasks/update.js';
+import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
@@ -357,7 +357,7 @@ function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Out
 /**
  * A new timeline skips this many epochs and sessions, because the old timeline may have used them
  * after its state was saved. The counters of later timelines are skipped by
- * manager/bootstrap/counters.ts.
+ * manager/bootstrap/timeline-counters.ts.
  */
 export const TIMELINE_GAP = 2 ** 40;
 

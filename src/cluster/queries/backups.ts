@@ -14,8 +14,12 @@ import { asRunning, getVersion, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import { volumesOf } from '../../model/volume.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
-import { getVolumeClaims, listServiceVolumes, listTaskVolumes } from './applications.js';
-import { observeAll } from './services.js';
+import {
+  getVolumeClaims,
+  listServiceVolumes,
+  listTaskVolumes,
+} from './deployments/applications.js';
+import { observeAll } from './services/services.js';
 import { mounts } from './volumes.js';
 
 /** After a backup has failed, the next task is submitted this much later at most. */

@@ -10,7 +10,7 @@ import {
   TASK_TIMES,
   TIME_OPTION_NAMES,
   type TimeOption,
-} from '../../model/model.js';
+} from '../../model/task.js';
 import type { TimeField } from '../../model/time.js';
 import type { NodeSnapshot, TaskSnapshot } from './views.js';
 

@@ -5,12 +5,12 @@
  */
 
 import { type Event, type EventPosition, getEventType, isBefore } from '../../model/event.js';
-import { isTaskEvent } from '../../model/kind.js';
+import { isTaskEvent } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import { asBuffer } from '../codec/bytes.js';
 import { type EventPackHeader, EventReader, readEventPackHeader } from '../codec/event-reader.js';
-import type { EventLog } from '../state/event-log.js';
-import type { RecordLookup } from '../state/finished.js';
+import type { EventLog } from '../state/events/log.js';
+import type { RecordLookup } from '../state/tasks/finished.js';
 
 /** Selects events of the log. Undefined fields match everything. */
 export interface EventLogFilter {

@@ -4,10 +4,10 @@
  * compares the shapes.
  */
 
-import { attemptLimit, followsRetryAfter, isStuck } from '../../model/attempts.js';
 import type { TaskId } from '../../model/ids.js';
-import { invariant } from '../../model/invariant.js';
-import type { TaskKind } from '../../model/kind.js';
+import { NODE_SPEC, type Node } from '../../model/node.js';
+import { type PendingReason, queueOf } from '../../model/queue.js';
+import { getUndoState, type UndoState } from '../../model/steps/undo.js';
 import {
   type Attempt,
   type AttemptResult,
@@ -32,22 +32,22 @@ import {
   type TaskSpecOptions,
   type TimeOption,
   type WorkflowRun,
-} from '../../model/model.js';
-import { NODE_SPEC, type Node } from '../../model/node.js';
-import { type PayloadReader, readValue, type SerializedValue } from '../../model/payload.js';
-import type { Preemptor } from '../../model/preemption.js';
-import { type PendingReason, queueOf } from '../../model/queue.js';
-import { optionsOf, withOptions } from '../../model/spec.js';
+} from '../../model/task.js';
+import { attemptLimit, followsRetryAfter, isStuck } from '../../model/tasks/attempts.js';
+import type { TaskKind } from '../../model/tasks/kind.js';
+import { type PayloadReader, readValue, type SerializedValue } from '../../model/tasks/payload.js';
+import type { Preemptor } from '../../model/tasks/preemption.js';
+import { optionsOf, withOptions } from '../../model/tasks/spec.js';
 import type { ClusterTime } from '../../model/time.js';
-import { getUndoState, type UndoState } from '../../model/undo.js';
+import { invariant } from '../../model/util/invariant.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
-import { findFinished } from '../state/finished.js';
-import { sumKept } from '../state/fit.js';
-import { isDegraded, isSlowed } from '../state/health.js';
+import { isDegraded, isSlowed } from '../state/nodes/failure-rates.js';
+import { sumKept } from '../state/nodes/placement.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../state/state.js';
-import { countPrefetched } from './prefetch.js';
-import { dependencyView } from './workflows.js';
+import { findFinished } from '../state/tasks/finished.js';
+import { countPrefetched } from './tasks/prefetch.js';
+import { dependencyView } from './workflows/workflows.js';
 
 /**
  * The unfinished or finished task with this id, or null. The caller may keep the result: an
@@ -232,7 +232,10 @@ export interface NodeSnapshot
     | 'setAsideCopies'
     | 'instance'
   > {
-  /** `slowed` and `degraded` list the kinds of work that fail on this node (state/health.ts). */
+  /**
+   * `slowed` and `degraded` list the kinds of work that fail on this node
+   * (state/nodes/failure-rates.ts).
+   */
   slowed: string[];
   degraded: string[];
   stuckTasks: number;

@@ -6,10 +6,10 @@
  * A directory's *generation* rises when a writer starts or ends, which reveals outdated copies.
  */
 
+import { canSee, inScope, partsOf, type Scope, scopeOf } from '../../model/access/scope.js';
 import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import { canSee, inScope, partsOf, type Scope, scopeOf } from '../../model/scope.js';
 import { getVersion, type Service } from '../../model/service.js';
 import {
   areRivals,
@@ -26,9 +26,9 @@ import {
 } from '../../model/volume.js';
 import { fromTemplate } from '../../model/workflow.js';
 import type { Requirements } from '../state/entries.js';
-import { canEverFit } from '../state/fit.js';
+import { canEverFit } from '../state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-import { listFormerVersions, listPendingSchedules } from './deployments.js';
+import { listFormerVersions, listPendingSchedules } from './deployments/deployments.js';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
   volumesOf(task).some((use) => use.name === name);

@@ -8,13 +8,13 @@
 import { type DeploymentHistory, listPlannedSchedules } from '../../model/deployment.js';
 import type { Event } from '../../model/event.js';
 import { type NodeId, type Revision, session, type TaskId } from '../../model/ids.js';
-import { isTaskEvent } from '../../model/kind.js';
-import { FINISHED, type RetainedKey, type Task, type TaskState } from '../../model/model.js';
 import type { Node } from '../../model/node.js';
 import type { Schedule } from '../../model/schedule.js';
 import type { Instance, Service } from '../../model/service.js';
-import { withStatus } from '../../model/spec.js';
-import type { OpenWait } from '../../model/stored-history.js';
+import type { OpenWait } from '../../model/steps/stored-history.js';
+import { FINISHED, type RetainedKey, type Task, type TaskState } from '../../model/task.js';
+import { isTaskEvent } from '../../model/tasks/kind.js';
+import { withStatus } from '../../model/tasks/spec.js';
 import { type ClusterVersion, OLDEST_VERSION } from '../../model/versions.js';
 import {
   dependencyId,
@@ -28,14 +28,14 @@ import {
 import { decodeMeta, encodeMeta, META_KEY, rangeOf } from '../codec/records.js';
 import { NODES } from '../state/entities.js';
 import { createNodeEntry } from '../state/entries.js';
-import type { EarlyEnd } from '../state/graph-node.js';
-import type { AttemptLogRecord } from '../state/history/attempt-logs.js';
-import { Histories } from '../state/history/histories.js';
 import { createState } from '../state/state.js';
-import { isLater, scopedKey, toClaim } from '../state/unique-keys.js';
+import type { AttemptLogRecord } from '../state/steps/attempt-logs.js';
+import { Histories } from '../state/steps/histories.js';
+import { isLater, scopedKey, toClaim } from '../state/tasks/unique-keys.js';
+import type { EarlyEnd } from '../state/workflows/graph-node.js';
 import { reconcileEvents } from './events.js';
-import { readHistory } from './histories.js';
 import type { Records } from './records.js';
+import { readHistory } from './steps.js';
 import { type Counters, SalvagedTasks, type TaskLoss } from './tasks.js';
 
 export interface Reconciliation {

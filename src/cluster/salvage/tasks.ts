@@ -12,7 +12,6 @@
 import { crc32 } from 'node:zlib';
 import type { Event } from '../../model/event.js';
 import { epoch, type TaskId } from '../../model/ids.js';
-import { isJob } from '../../model/kind.js';
 import {
   type FullTask,
   NEW_STATUS,
@@ -20,18 +19,25 @@ import {
   NO_RESULT,
   RECORD_LOST,
   type Task,
-} from '../../model/model.js';
-import { createSpec, createTask, withOptions, withStatus } from '../../model/spec.js';
+} from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
+import { createSpec, createTask, withOptions, withStatus } from '../../model/tasks/spec.js';
 import { NO_TALLY } from '../../model/workflow.js';
 import * as codec from '../codec/records.js';
 import { encodeTask } from '../codec/task-record.js';
-import { addFinished, createFinishedTasks, takeFinished } from '../state/finished.js';
-import { FinishedPack } from '../state/finished-pack.js';
-import { payloadsOf } from '../state/payloads.js';
 import { createState } from '../state/state.js';
-import { dropTexts, findSubmit, hasTexts, textsOf, withTexts } from '../state/texts.js';
-import { readHistory } from './histories.js';
+import { addFinished, createFinishedTasks, takeFinished } from '../state/tasks/finished.js';
+import { FinishedPack } from '../state/tasks/finished-pack.js';
+import {
+  dropTexts,
+  findSubmit,
+  hasTexts,
+  textsOf,
+  withTexts,
+} from '../state/tasks/inputs-on-disk.js';
+import { payloadsOf } from '../state/tasks/payloads.js';
 import type { Records } from './records.js';
+import { readHistory } from './steps.js';
 
 export interface TaskLoss {
   readonly id: TaskId;

@@ -2,7 +2,7 @@
 
 import { type DeploymentHistory, getLatest } from '../../model/deployment.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
-import { serviceBytes } from './services.js';
+import { serviceBytes } from './services/services.js';
 import { scheduleBytes } from './sizes.js';
 
 /**

@@ -9,8 +9,8 @@
 
 import type { RecordChange } from '../codec/records.js';
 import { ENTITY_KINDS } from './entities.js';
-import { finishedDurable } from './finished.js';
 import type { ClusterState, NodeEntry } from './state.js';
+import { finishedDurable } from './tasks/finished.js';
 import { dropStoredTexts } from './usage.js';
 
 /** Marks a changed node as dirty, records an event, and notifies the scheduler. */

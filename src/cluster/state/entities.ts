@@ -6,14 +6,10 @@
  * record.
  */
 
-import type { NodeOwner } from '../../model/access.js';
+import type { NodeOwner } from '../../model/access/credentials.js';
 import type { VolumeBackups } from '../../model/backups/volumes.js';
-import type { RecordedCall } from '../../model/call.js';
 import type { Channel } from '../../model/channel.js';
 import type { DeploymentHistory } from '../../model/deployment.js';
-import { invariant } from '../../model/invariant.js';
-import type { RetainedKey, Submission } from '../../model/model.js';
-import { addTo } from '../../model/multimap.js';
 import { NODE_SPEC, type Node } from '../../model/node.js';
 import {
   type GroupRecord,
@@ -21,34 +17,22 @@ import {
   QUEUE_SETTINGS,
   type QueueRecord,
 } from '../../model/queue.js';
+import type { RecordedCall } from '../../model/repeated-call.js';
 import { completeSchedule, type Schedule } from '../../model/schedule.js';
 import type { Secret } from '../../model/secret.js';
 import type { Instance, Service } from '../../model/service.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
-import { createTask } from '../../model/spec.js';
-import type { OpenWait } from '../../model/stored-history.js';
+import type { OpenWait } from '../../model/steps/stored-history.js';
+import type { RetainedKey, Submission } from '../../model/task.js';
+import { createTask } from '../../model/tasks/spec.js';
+import { invariant } from '../../model/util/invariant.js';
+import { addTo } from '../../model/util/multimap.js';
 import type { Volume } from '../../model/volume.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import { CodecError } from '../codec/bytes.js';
 import { pickFields } from '../codec/fields.js';
 import type { KeyRange, RecordChange } from '../codec/records.js';
 import * as codec from '../codec/records.js';
-import { createEntry } from './change-task.js';
-import { createNodeEntry } from './entries.js';
-import {
-  type FinishedTasks,
-  type RecordLookup,
-  readRecord,
-  reopenPack,
-  restoreFinished,
-  takeFinished,
-} from './finished.js';
-import { FinishedPack } from './finished-pack.js';
-import { addUsage } from './fit.js';
-import { type EarlyEnd, toEarlyEnd } from './graph-node.js';
-import type { AttemptLogRecord } from './history/attempt-logs.js';
-import type { DroppedHistory } from './history/histories.js';
-import { addLabels } from './labels.js';
 import {
   omitDefaults,
   readFinishedSlots,
@@ -56,15 +40,31 @@ import {
   toLogicalDeployments,
   toLogicalSchedule,
   toLogicalTask,
-} from './logical.js';
-import { setGroupPause } from './queue.js';
+} from './comparable-records.js';
+import { createNodeEntry } from './entries.js';
+import { addLabels } from './nodes/label-index.js';
+import { addUsage } from './nodes/placement.js';
+import { indexHalt } from './queues/group-halts.js';
 import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
-import { indexHalt } from './queues/halts.js';
-import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
+import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/table.js';
+import { setGroupPause } from './queues/waiting-tasks.js';
 import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';
 import type { ClusterState, TaskEntry } from './state.js';
-import { enqueueUnlessBlocked, type KeyHistory, settleLinkedTasks } from './unique-keys.js';
+import type { AttemptLogRecord } from './steps/attempt-logs.js';
+import type { DroppedHistory } from './steps/histories.js';
+import { createEntry } from './tasks/change.js';
+import {
+  type FinishedTasks,
+  type RecordLookup,
+  readRecord,
+  reopenPack,
+  restoreFinished,
+  takeFinished,
+} from './tasks/finished.js';
+import { FinishedPack } from './tasks/finished-pack.js';
+import { enqueueUnlessBlocked, type KeyHistory, settleLinkedTasks } from './tasks/unique-keys.js';
 import { dropStoredTexts } from './usage.js';
+import { type EarlyEnd, toEarlyEnd } from './workflows/graph-node.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
@@ -199,7 +199,7 @@ const META: EntityKind = {
   },
 };
 
-/** Unfinished tasks. Several tasks share one record, called a pack (task-store.ts). */
+/** Unfinished tasks. Several tasks share one record, called a pack (unfinished.ts). */
 const UNFINISHED_TASKS: EntityKind = {
   range: codec.UNFINISHED_RANGE,
   takeDirty: ({ tasks }) => tasks.takeDirty(),
@@ -407,8 +407,8 @@ export const findEntityKind = (key: string): EntityKind | undefined =>
   ENTITY_KINDS.find(({ range }) => key >= range.gte && key < range.lt);
 
 /**
- * Returns the entities in a record as canonical texts (logical.ts). Returns null if the record is
- * not JSON or cannot be decoded. The caller then uses the record's bytes as they are.
+ * Returns the entities in a record as canonical texts (comparable-records.ts). Returns null if the
+ * record is not JSON or cannot be decoded. The caller then uses the record's bytes as they are.
  */
 export function readLogical(
   key: string,

@@ -1,19 +1,16 @@
 /*
  * The objects that represent tasks, nodes, queues and groups in memory. Such an *entry* has the
  * stored fields of its model type, plus the links and counters that make scheduling fast. Those
- * additions are not stored, and a restart derives them again. queue.ts explains where tasks wait.
+ * additions are not stored, and a restart derives them again. waiting-tasks.ts explains where tasks
+ * wait.
  *
  * Tasks with the same requirements form a *scheduling class*. Users can also divide a queue into
  * *groups*, such as one for each tenant. The tasks of one group in one class form a *lane*. A
  * `heapIndex` is the object's position in the heap that holds it, or -1 if it is in none.
  */
 
-import type { RunKind } from '../../model/features.js';
 import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
-import type { TaskKind } from '../../model/kind.js';
-import type { PlacementOptions, Resources, SharedOptions, Task } from '../../model/model.js';
 import { NODE_SPEC, type Node, type NodeState } from '../../model/node.js';
-import type { Amounts } from '../../model/places.js';
 import type {
   GroupRecord,
   Halt,
@@ -21,10 +18,14 @@ import type {
   QueueSettings,
   RateBucket,
 } from '../../model/queue.js';
+import type { Amounts } from '../../model/services/replica-places.js';
+import type { PlacementOptions, Resources, SharedOptions, Task } from '../../model/task.js';
+import type { TaskKind } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Heap } from './heap.js';
+import type { RunKind } from '../../model/worker-features.js';
 import type { WaitTimes } from './queues/wait-times.js';
-import type { StickyMap } from './sticky-map.js';
+import type { Heap } from './util/heap.js';
+import type { StickyMap } from './util/sticky-map.js';
 
 /** Where a task waits. */
 interface Position {
@@ -121,7 +122,7 @@ export interface NodeLoad {
   readonly used: { -readonly [Name in keyof Resources]: number };
   /** The devices in use, by kind, without zeros. They too can exceed what the node offers. */
   usedDevices: Map<string, number>;
-  /** The writers of each volume, weighted as in fit.ts, without zeros. */
+  /** The writers of each volume, weighted as in nodes/placement.ts, without zeros. */
   usedVolumes: Map<string, number>;
   /** How many of the node's tasks each handler has; null if the node limits no handler. */
   usedHandlers: Map<string, number> | null;
@@ -139,25 +140,28 @@ export interface KeptRoom {
 
 export interface NodeEntry extends Node, NodeLoad {
   /**
-   * Sorted by service, or null if no room is kept. Each change replaces the array (kept-room.ts).
+   * Sorted by service, or null if no room is kept. Each change replaces the array
+   * (reserved-room.ts).
    */
   kept: readonly KeptRoom[] | null;
-  /** A reference to the state's `Services.applicationNodes`, for the checks of fit.ts. */
+  /**
+   * A reference to the state's `Services.applicationNodes`, for the checks of nodes/placement.ts.
+   */
   applicationNodes: ReadonlyMap<string, NodeId | null>;
-  /** A reference to the state's `Secrets.available`, for the checks of fit.ts. */
+  /** A reference to the state's `Secrets.available`, for the checks of nodes/placement.ts. */
   availableSecrets: ReadonlySet<string>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** The names of the volumes that its worker has declared, and that the state has on this node. */
   readyVolumes: readonly string[];
-  /** The node's state in its last event (event-recorder.ts), or null if it has no event yet. */
+  /** The node's state in its last event (events/recorder.ts), or null if it has no event yet. */
   recordedState: NodeState | null;
 }
 
 /** label -> value -> nodes. */
 export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
-/** All queues, and the indexes of their pending tasks (queue.ts). */
+/** All queues, and the indexes of their pending tasks (waiting-tasks.ts). */
 export interface Queues {
   /** The queues that have settings, a hold (see `heldUntil`) or unfinished jobs. */
   readonly byName: Map<string, QueueEntry>;
@@ -196,7 +200,7 @@ export interface Queues {
   readonly releasedAt: Map<TaskId, ClusterTime>;
   /** Whether some delayed tasks are already due, because one batch moves only a limited number. */
   hasDueBacklog: boolean;
-  /** Tasks that may be placed now, but only on an empty node (commands/quarantine.ts). */
+  /** Tasks that may be placed now, but only on an empty node (commands/tasks/quarantine.ts). */
   readonly quarantined: TaskHeap;
   /** The leader's scheduler; null on other managers. */
   observer: PlacementObserver | null;

@@ -3,8 +3,6 @@
  */
 
 import type { ScheduleId } from '../../model/ids.js';
-import type { Task } from '../../model/model.js';
-import { addTo, addToSum, deleteFrom } from '../../model/multimap.js';
 import { queueOf } from '../../model/queue.js';
 import {
   getWaitingRun,
@@ -16,9 +14,11 @@ import {
   type ScheduleSpec,
   usesClusterTime,
 } from '../../model/schedule.js';
+import type { Task } from '../../model/task.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
-import { Heap, setHeapIndex } from './heap.js';
+import { addTo, addToSum, deleteFrom } from '../../model/util/multimap.js';
 import { scheduleBytes } from './sizes.js';
+import { Heap, setHeapIndex } from './util/heap.js';
 
 interface Entry {
   readonly schedule: Schedule;

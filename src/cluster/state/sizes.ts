@@ -9,6 +9,11 @@
  */
 
 import type { TaskId } from '../../model/ids.js';
+import type { Node, NodeSpec } from '../../model/node.js';
+import type { Halt, QueueSettings, RateBucket } from '../../model/queue.js';
+import { queueOf } from '../../model/queue.js';
+import type { ScheduleSpec } from '../../model/schedule.js';
+import { historyBytes, type OpenWait } from '../../model/steps/stored-history.js';
 import {
   type AttemptLog,
   type AttemptResult,
@@ -26,12 +31,7 @@ import {
   type TaskLinks,
   type TaskSpec,
   type TaskStatus,
-} from '../../model/model.js';
-import type { Node, NodeSpec } from '../../model/node.js';
-import type { Halt, QueueSettings, RateBucket } from '../../model/queue.js';
-import { queueOf } from '../../model/queue.js';
-import type { ScheduleSpec } from '../../model/schedule.js';
-import { historyBytes, type OpenWait } from '../../model/stored-history.js';
+} from '../../model/task.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 import { hasDefaults, packFields } from '../codec/fields.js';
 import { payloadBytes, recordBytes } from '../codec/payload.js';
@@ -62,7 +62,7 @@ const SCHEDULING_CLASS_BYTES = 1024;
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
-/** For each task that a halted group keeps from being purged (queues/halts.ts). */
+/** For each task that a halted group keeps from being purged (queues/group-halts.ts). */
 const NEED_BYTES = 64;
 const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;
@@ -153,7 +153,8 @@ const MIN_DROPPABLE_BYTES = 128;
 const MAX_DROPPABLE_BYTES = 8 << 10;
 
 /**
- * The size of the task's input, labels and headers if they may leave memory (texts.ts), or else 0.
+ * The size of the task's input, labels and headers if they may leave memory (inputs-on-disk.ts), or
+ * else 0.
  */
 export function droppableBytes({ input, options, own }: TaskSpec): number {
   if (options.kind !== 'job') return 0;

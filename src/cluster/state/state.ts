@@ -7,8 +7,7 @@
  * headers, and a *payload* is a large input or result that has a record of its own.
  */
 
-import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
-import type { StopCause, TryOutcome } from '../../model/attempts.js';
+import type { CertificateAuthority, NodeOwner, Token } from '../../model/access/credentials.js';
 import type { BackupStore } from '../../model/backups/store.js';
 import type { Channel } from '../../model/channel.js';
 import type { Outcome } from '../../model/command.js';
@@ -23,42 +22,43 @@ import {
   session,
   type TaskId,
 } from '../../model/ids.js';
-import type { TaskKind } from '../../model/kind.js';
-import type { Submission, TaskState } from '../../model/model.js';
-import type { Preemptor } from '../../model/preemption.js';
 import type { SkipReason } from '../../model/schedule.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+import type { Submission, TaskState } from '../../model/task.js';
+import type { StopCause, TryOutcome } from '../../model/tasks/attempts.js';
+import type { TaskKind } from '../../model/tasks/kind.js';
+import type { Preemptor } from '../../model/tasks/preemption.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import { type ClusterVersion, UNSET_VERSION } from '../../model/versions.js';
-import { Calls } from './calls.js';
-import { Deadlines } from './deadlines.js';
 import { Deployments } from './deployments.js';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
-import type { Retention } from './event-log.js';
-import { EventRecorder } from './event-recorder.js';
+import type { Retention } from './events/log.js';
+import { EventRecorder } from './events/recorder.js';
+import { NodeHealth } from './nodes/failure-rates.js';
+import { OptionPool } from './queues/option-pool.js';
+import { createQueues } from './queues/waiting-tasks.js';
+import { Calls } from './repeated-calls.js';
+import { Schedules } from './schedules.js';
+import { Secrets } from './services/secrets.js';
+import { Services } from './services/services.js';
+import { AttemptLogs } from './steps/attempt-logs.js';
+import { Histories } from './steps/histories.js';
+import { Deadlines } from './tasks/deadlines.js';
 import {
   createFinishedTasks,
   type FinishedTasks,
   type PackCache,
   type RecordLookup,
-} from './finished.js';
-import { TaskGraph } from './graph.js';
-import { NodeHealth } from './health.js';
-import { AttemptLogs } from './history/attempt-logs.js';
-import { Histories } from './history/histories.js';
-import type { PackBudget } from './pack-budget.js';
-import { PayloadStore } from './payloads.js';
-import { createQueues } from './queue.js';
-import { OptionPool } from './queues/option-pool.js';
-import { Schedules } from './schedules.js';
-import { Secrets } from './secrets.js';
-import { Services } from './services.js';
-import { TaskStore } from './task-store.js';
-import { UniqueKeys } from './unique-keys.js';
+} from './tasks/finished.js';
+import type { PackBudget } from './tasks/pack-budget.js';
+import { PayloadStore } from './tasks/payloads.js';
+import { TaskStore } from './tasks/unfinished.js';
+import { UniqueKeys } from './tasks/unique-keys.js';
 import { Volumes } from './volumes.js';
+import { TaskGraph } from './workflows/graph.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
-export type { RecordLookup } from './finished.js';
+export type { RecordLookup } from './tasks/finished.js';
 
 /** The replicated state. Finished tasks are on disk. Only apply and restore change its content. */
 export interface ClusterState {
@@ -243,7 +243,8 @@ export type ClusterEvent =
       readonly ranMs: number | null;
     }
   /**
-   * For the rate of failed attempts (commands/tries.ts). A job that succeeds has only `finished`.
+   * For the rate of failed attempts (commands/queues/failure-rate.ts). A job that succeeds has only
+   * `finished`.
    */
   | {
       readonly type: 'tried';
@@ -291,7 +292,7 @@ export interface ApplyContext {
 
 /**
  * `retention` limits the event log. `lookup` reads the stored records of this state; without it,
- * the texts of all tasks stay in memory (texts.ts).
+ * the texts of all tasks stay in memory (inputs-on-disk.ts).
  */
 export function createState(retention?: Retention, lookup?: RecordLookup): ClusterState {
   return {

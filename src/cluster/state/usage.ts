@@ -7,15 +7,15 @@
  * - The limit of nodes is for the records of nodes.
  *
  * The *texts* of a task are its short input, labels and headers. A large backlog keeps them only on
- * disk (texts.ts), so they count as payloads, and count towards the state only up to a budget. All
- * sizes are the estimates of sizes.ts, so that every manager makes the same decision.
+ * disk (inputs-on-disk.ts), so they count as payloads, and count towards the state only up to a
+ * budget. All sizes are the estimates of sizes.ts, so that every manager makes the same decision.
  */
 
 import type { Outcome } from '../../model/command.js';
-import type { TaskSpec } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
+import type { TaskSpec } from '../../model/task.js';
 import {
   expandedBytes,
   expandedPayloadBytes,
@@ -38,8 +38,9 @@ const RUN_BYTES = 640;
 const RECORD_BYTES = 192;
 
 /**
- * The most memory that a manager spends on texts that it may drop (texts.ts). This covers texts
- * that are not written yet, the texts of a small backlog, and texts that were read back from disk.
+ * The most memory that a manager spends on texts that it may drop (inputs-on-disk.ts). This covers
+ * texts that are not written yet, the texts of a small backlog, and texts that were read back from
+ * disk.
  */
 export const getTextBudget = ({ settings }: ClusterState): number =>
   Math.min(32 << 20, Math.max(1 << 20, Math.floor(getStateLimit(settings) / 32)));

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
-import { formatExactDuration } from '../../model/durations.js';
+import { formatExactDuration } from '../../model/text/durations.js';
 import { count, duration, formatTime } from '../text.js';
 
 export interface BarSeries {

@@ -1,13 +1,13 @@
-import { pluralize } from '../../model/counts.js';
-import { formatFrame, listErrors, type RelatedError } from '../../model/error-text.js';
-import type { SerializedError, StackFrame } from '../../model/model.js';
+import type { SerializedError, StackFrame } from '../../model/task.js';
+import { formatFrame, listErrors, type RelatedError } from '../../model/tasks/error-text.js';
+import { pluralize } from '../../model/text/counts.js';
 
 const RELATIONS = { thrown: '', cause: 'Caused by', member: 'Including' } as const;
 
 /**
  * An error with its causes, and their stacks in a folded block. `error` and `errors` are those of a
  * result, or `reason` and `errors` of an attempt. For a sentence or a row of a list, use
- * `summarizeError` of model/error-text.ts instead.
+ * `summarizeError` of model/tasks/error-text.ts instead.
  */
 export function ErrorView({
   error,

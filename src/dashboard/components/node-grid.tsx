@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { pluralize } from '../../model/counts.js';
-import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/node-order.js';
+import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/nodes/sort-order.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact';
-import { groupBy } from '../../model/multimap.js';
+import { groupBy } from '../../model/util/multimap.js';
 import { NodeLink } from './common.js';
 
 export interface Column<Row> {

@@ -1,12 +1,12 @@
 import { useMemo } from 'preact/hooks';
-import { formatValue } from '../../model/differences.js';
-import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
-import { describePayload } from '../../model/payload.js';
-import { formatWords } from '../../protocol/run-text.js';
+import { describePayload } from '../../model/tasks/payload.js';
+import { formatValue } from '../../model/text/differences.js';
+import { RawNumber, stringifyJson } from '../../model/util/json-numbers.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { formatWords } from '../../protocol/text/run.js';
 import { linkTo } from '../router.js';
 import { runOf } from '../views/tasks/facts.js';
-import { shortName } from './workflow/stages.js';
+import { shortName } from './workflows/stages.js';
 
 export type NamedTask = Pick<TaskView, 'id' | 'run' | 'submittedAt' | 'workflowId'>;
 

@@ -1,10 +1,15 @@
 /*
  * The chart in the timeline of a task or workflow. If a task works for a second and then sleeps for
  * a day, the work would be invisible on a linear axis. So a long wait is *folded*: it gets a short,
- * shaded section of the axis that is not to scale (model/time-axis.ts).
+ * shaded section of the axis that is not to scale (model/text/time-axis.ts).
  */
 import type { ComponentChildren } from 'preact';
-import { type AxisSection, getPosition, layOutAxis, type Period } from '../../model/time-axis.js';
+import {
+  type AxisSection,
+  getPosition,
+  layOutAxis,
+  type Period,
+} from '../../model/text/time-axis.js';
 import { preciseDuration } from '../text.js';
 
 const MAX_TICKS = 6;

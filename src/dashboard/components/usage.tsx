@@ -1,5 +1,5 @@
 /** The CPU and memory of running tasks and of services, next to their limits. */
-import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/task-usage.js';
+import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/tasks/usage.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
 import { useQuery } from '../hooks.js';

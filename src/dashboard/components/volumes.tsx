@@ -1,5 +1,5 @@
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
-import { formatBackupStatus } from '../../protocol/volume-text.js';
+import { formatBackupStatus } from '../../protocol/text/volumes.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { clusterNow, count } from '../text.js';

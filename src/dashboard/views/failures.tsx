@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks';
-import { pluralize } from '../../model/counts.js';
-import type { ErrorGroup } from '../../model/error-groups.js';
-import { inScope, toScope } from '../../model/scope.js';
+import { inScope, toScope } from '../../model/access/scope.js';
+import type { ErrorGroup } from '../../model/tasks/error-groups.js';
+import { pluralize } from '../../model/text/counts.js';
 import { ErrorMessage } from '../components/common.js';
 import { Form } from '../components/form.js';
 import type { Caller } from '../rights.js';

@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
-import { pluralize } from '../../model/counts.js';
-import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/node-order.js';
+import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/nodes/sort-order.js';
+import { pluralize } from '../../model/text/counts.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { ErrorMessage } from '../components/common.js';
 import { Form } from '../components/form.js';

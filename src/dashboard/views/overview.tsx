@@ -1,12 +1,12 @@
 /** The start page, which sums up the whole cluster. */
 import { formatStore } from '../../model/backups/store.js';
-import { pluralize } from '../../model/counts.js';
 import { isUserActor } from '../../model/event.js';
-import { CONDITIONS } from '../../model/task-condition.js';
+import { CONDITIONS } from '../../model/tasks/condition.js';
+import { pluralize } from '../../model/text/counts.js';
+import { PAGES } from '../../protocol/dashboard-pages.js';
 import type { EventView } from '../../protocol/events.js';
-import { formatFailureTolerance, formatManagerRole } from '../../protocol/manager-text.js';
-import { PAGES } from '../../protocol/pages.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
+import { formatFailureTolerance, formatManagerRole } from '../../protocol/text/managers.js';
 import { Channels } from '../components/channels.js';
 import { PageLink, Section, State, TaskLink } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';

@@ -1,7 +1,7 @@
-import { pluralize } from '../../model/counts.js';
-import { summarizeError } from '../../model/error-text.js';
-import { getCondition } from '../../model/task-condition.js';
-import { formatRun } from '../../protocol/run-text.js';
+import { getCondition } from '../../model/tasks/condition.js';
+import { summarizeError } from '../../model/tasks/error-text.js';
+import { pluralize } from '../../model/text/counts.js';
+import { formatRun } from '../../protocol/text/run.js';
 import { Ago, ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { FactList } from '../components/fact-list.js';

@@ -1,4 +1,4 @@
-import { summarizeError } from '../../model/error-text.js';
+import { summarizeError } from '../../model/tasks/error-text.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { ErrorMessage, PageLink, type Tab, Tabs } from '../components/common.js';
 import { Pager } from '../components/pager.js';

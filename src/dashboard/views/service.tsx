@@ -1,18 +1,18 @@
 /** The page of one service, with its rollout, instances and versions. */
 import { useState } from 'preact/hooks';
-import { formatRelease } from '../../model/differences.js';
-import { listRouters } from '../../model/route.js';
+import { listRouters } from '../../model/services/route.js';
+import { formatRelease } from '../../model/text/differences.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { callApi } from '../api.js';
 import { Ago, ConfirmButton, ErrorMessage, Section, State } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
 import { Form } from '../components/form.js';
-import { Changes } from '../components/service/changes.js';
-import { Deployments } from '../components/service/deployments.js';
-import { History } from '../components/service/history.js';
-import { Instances } from '../components/service/instances.js';
-import { Probation } from '../components/service/probation.js';
-import { Rollout } from '../components/service/rollout.js';
+import { Changes } from '../components/services/changes.js';
+import { Deployments } from '../components/services/deployments.js';
+import { History } from '../components/services/history.js';
+import { Instances } from '../components/services/instances.js';
+import { Probation } from '../components/services/probation.js';
+import { Rollout } from '../components/services/rollout.js';
 import { MemoryTrends, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';
 import { useAction, useQuery } from '../hooks.js';

@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks';
 import { qualify } from '../../model/application.js';
-import { summarizeError } from '../../model/error-text.js';
+import { summarizeError } from '../../model/tasks/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage, PageLink, State } from '../components/common.js';
 import { Field } from '../components/form.js';
-import { Deployments } from '../components/service/deployments.js';
-import { describeRollout } from '../components/service/status.js';
+import { Deployments } from '../components/services/deployments.js';
+import { describeRollout } from '../components/services/status.js';
 import { byApplication, type Column, Table } from '../components/table.js';
 import { usageColumns, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';

@@ -1,11 +1,11 @@
 import { useEffect, useMemo } from 'preact/hooks';
-import { stringifyJson } from '../../model/json-numbers.js';
-import { isPreflightId } from '../../model/kind.js';
-import { describePayload } from '../../model/payload.js';
-import { getCondition } from '../../model/task-condition.js';
-import { describeUndoState } from '../../model/undo.js';
-import { formatRun } from '../../protocol/run-text.js';
+import { describeUndoState } from '../../model/steps/undo.js';
+import { getCondition } from '../../model/tasks/condition.js';
+import { isPreflightId } from '../../model/tasks/kind.js';
+import { describePayload } from '../../model/tasks/payload.js';
+import { stringifyJson } from '../../model/util/json-numbers.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { formatRun } from '../../protocol/text/run.js';
 import { ErrorMessage, Section, State, TaskLink } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log/log.js';

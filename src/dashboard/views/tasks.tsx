@@ -1,6 +1,6 @@
 import { useMemo, useState } from 'preact/hooks';
-import { pluralize } from '../../model/counts.js';
-import { inScope, toScope } from '../../model/scope.js';
+import { inScope, toScope } from '../../model/access/scope.js';
+import { pluralize } from '../../model/text/counts.js';
 import { ErrorMessage } from '../components/common.js';
 import { Pager } from '../components/pager.js';
 import { type Caller, can } from '../rights.js';

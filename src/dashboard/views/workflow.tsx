@@ -4,7 +4,7 @@
  * many tasks to list them.
  */
 import { useEffect, useRef } from 'preact/hooks';
-import { pluralize } from '../../model/counts.js';
+import { pluralize } from '../../model/text/counts.js';
 import { getGraphMaxAge } from '../../model/workflow.js';
 import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi } from '../api.js';
@@ -17,12 +17,12 @@ import {
   TaskLink,
 } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
-import { Cause, Holdup } from '../components/workflow/causes.js';
-import { WorkflowGraphView } from '../components/workflow/graph.js';
-import { Members } from '../components/workflow/members.js';
-import { Progress } from '../components/workflow/progress.js';
-import { formatCounts, stageName } from '../components/workflow/stages.js';
-import { Timeline } from '../components/workflow/timeline.js';
+import { Cause, Holdup } from '../components/workflows/causes.js';
+import { WorkflowGraphView } from '../components/workflows/graph.js';
+import { Progress } from '../components/workflows/progress.js';
+import { formatCounts, stageName } from '../components/workflows/stages.js';
+import { Members } from '../components/workflows/tasks.js';
+import { Timeline } from '../components/workflows/timeline.js';
 import { NO_POLLING, useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count, duration, formatDateTime } from '../text.js';

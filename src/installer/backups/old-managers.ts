@@ -3,12 +3,12 @@
  * usually private, so each machine of the file tries them as well as the user's computer.
  */
 import type { AddressInfo } from 'node:net';
-import { callUnverified } from '../../client/fetch-ca.js';
+import { callUnverified } from '../../client/access/fetch-ca.js';
 import type { ResponseOf } from '../../protocol/http.js';
 import { openRelay } from '../api.js';
-import type { RestoreRecord } from '../facts.js';
-import type { Host } from '../host.js';
-import { findOpen } from '../ports.js';
+import type { Host } from '../machines/host.js';
+import { findOpen } from '../machines/ports.js';
+import type { RestoreRecord } from '../plan/facts.js';
 import type { OldManager } from './plan.js';
 
 const ANSWER_MS = 5000;

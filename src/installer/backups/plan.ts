@@ -1,5 +1,5 @@
 /**
- * Decides what `quorate cluster apply --restore` does. Like ../plan.ts, it is pure.
+ * Decides what `quorate cluster apply --restore` does. Like ../plan/plan.ts, it is pure.
  *
  * Suppose that the agents a1, a2 and a3 are lost, the worker w1 has survived, and the file now
  * names three empty machines and w1. The plan will restore the backup on a1, which becomes the only
@@ -17,10 +17,10 @@
  * data, neither on the machines of the file nor at the addresses in the backups.
  */
 import { majority } from '../../../raft/quorum.js';
-import { clusterDigest } from '../../client/fetch-ca.js';
-import { formatDuration } from '../../model/durations.js';
-import type { Reached, RestoreRecord } from '../facts.js';
+import { clusterDigest } from '../../client/access/fetch-ca.js';
+import { formatDuration } from '../../model/text/durations.js';
 import { runsManager } from '../layout.js';
+import type { Reached, RestoreRecord } from '../plan/facts.js';
 import {
   checkReach,
   describeManagerCount,
@@ -33,7 +33,7 @@ import {
   refuse,
   type Situation,
   type Step,
-} from '../plan.js';
+} from '../plan/plan.js';
 
 /** What the user has asked for. */
 export interface RestoreRequest {

@@ -14,19 +14,19 @@ import {
   listRestoreWarnings,
   toRestoreRequest,
 } from '../../client/resources/volumes.js';
-import { FINISHED } from '../../model/model.js';
+import { FINISHED } from '../../model/task.js';
 import type { RestorePlan } from '../../protocol/backups/volume-schemas.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
-import { describeSizes } from '../../protocol/volume-text.js';
+import { describeSizes } from '../../protocol/text/volumes.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { formatTime, print } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import type { ClusterApi } from '../api.js';
 import { ignore } from '../api.js';
-import type { RestoreRecord } from '../facts.js';
-import type { Machine } from '../file.js';
+import type { Machine } from '../cluster-file.js';
 import { runsWorker } from '../layout.js';
+import type { RestoreRecord } from '../plan/facts.js';
 
 const POLL_MS = 500;
 /** Several times the default lease, after which the leader gives a silent node up. */

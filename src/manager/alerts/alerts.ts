@@ -4,8 +4,8 @@
  * undefined for a token that sees the whole cluster.
  */
 import type { ClusterState } from '../../cluster/state/state.js';
+import { EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.js';
-import { EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import { summarizeQueues } from '../summaries/queues.js';
 import { getServiceStatus } from '../summaries/services.js';
@@ -13,6 +13,7 @@ import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './
 import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
 import { computeChannelAlerts } from './channels.js';
 import { computeCrashLoopAlerts } from './crash-loops.js';
+import { listTrouble } from './failing-nodes.js';
 import { computeImageVolumeAlerts } from './image-volumes.js';
 import {
   computeClockAlerts,
@@ -42,7 +43,6 @@ import type { AlertSources } from './sources.js';
 import { computeSpreadAlerts } from './spread.js';
 import { computeBlockAlerts, computeStallAlerts } from './stalls.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
-import { listTrouble } from './trouble.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';
 import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows.js';
 

@@ -1,7 +1,7 @@
 /* The alerts about the backups of the cluster's state. */
 import { type Alert, createAlert } from '../../model/alert.js';
 import { formatStore, getOverdueMs } from '../../model/backups/store.js';
-import { formatDuration } from '../../model/durations.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { AlertSources } from './sources.js';
 
 /** The backups that each manager writes to the directory in its `--backup-to`. */

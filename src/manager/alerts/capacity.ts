@@ -13,7 +13,7 @@ import {
 import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
 import { getStateLimit } from '../../model/settings.js';
 import type { Leadership } from '../leadership/leadership.js';
-import type { ManagerEntry } from '../members/address-book.js';
+import type { ManagerEntry } from '../membership/address-book.js';
 import { type DiskSpace, getDiskLevel, isAtLeast } from '../shared/disk-space.js';
 import { formatHeapWarning, formatMiB } from '../shared/heap-capacity.js';
 

@@ -1,5 +1,5 @@
 import { type Alert, createAlert } from '../../model/alert.js';
-import { formatDuration } from '../../model/durations.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { Replica } from '../replica/replica.js';
 
 /**

@@ -2,11 +2,11 @@ import {
   CRASH_LOOP_CRASHES,
   CRASH_LOOP_WINDOW_MS,
   findCrashLoop,
-} from '../../cluster/queries/crash-loops.js';
+} from '../../cluster/queries/services/crash-loops.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
-import { summarizeError } from '../../model/error-text.js';
 import { asRunning } from '../../model/service.js';
+import { summarizeError } from '../../model/tasks/error-text.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { ServiceStatus } from '../summaries/services.js';
 

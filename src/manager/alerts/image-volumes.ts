@@ -1,8 +1,8 @@
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
-import { describeUnkeptPath, listUnkeptPaths } from '../../model/image-volumes.js';
-import { inScope, type Scope } from '../../model/scope.js';
 import { getVersion } from '../../model/service.js';
+import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-volumes.js';
 
 const MAX_ALERTS = 5;
 const RECENT_MS = 3_600_000;

@@ -5,7 +5,7 @@ import { majority } from '../../../raft/quorum.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { describeSkew } from '../leadership/controllers/clocks.js';
 import type { Leadership } from '../leadership/leadership.js';
-import { formatBrokenLinks } from '../members/links.js';
+import { formatBrokenLinks } from '../membership/connectivity.js';
 import type { Replica } from '../replica/replica.js';
 import { findDifferences } from '../shared/cluster-flags.js';
 import { getFailureTolerance } from '../summaries/failure-tolerance.js';

@@ -4,15 +4,15 @@
  */
 
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { joinsNetwork } from '../../model/addresses.js';
+import { isWithin, type Scope, scopeOf, toScope } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
-import { formatDuration } from '../../model/durations.js';
-import { isCrashLooping } from '../../model/node-crashes.js';
-import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
-import { isWithin, type Scope, scopeOf, toScope } from '../../model/scope.js';
+import { isCrashLooping } from '../../model/nodes/crashes.js';
+import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.js';
+import { joinsNetwork } from '../../model/services/addresses.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Leadership } from '../leadership/leadership.js';
-import { isStoppedOnPurpose } from '../members/targets.js';
+import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
 import type { Replica } from '../replica/replica.js';
 
 const MAX_NAMED_NODES = 5;

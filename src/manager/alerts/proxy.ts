@@ -1,5 +1,5 @@
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
-import { inScope, type Scope } from '../../model/scope.js';
 import type { Replica } from '../replica/replica.js';
 import { MAX_PROXY_SILENCE_MS } from '../shared/proxy-polls.js';
 

@@ -3,16 +3,16 @@
  * consists of the tasks of a queue that share a group name, such as a customer. In an ordered
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
-import { findMostHeldGroup } from '../../cluster/queries/groups.js';
+import { findMostHeldGroup } from '../../cluster/queries/queues/groups.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
-import { isFailure } from '../../model/attempts.js';
-import { formatDuration } from '../../model/durations.js';
 import { isFull } from '../../model/queue.js';
-import { inScope, type Scope } from '../../model/scope.js';
-import { formatStarvation } from '../../protocol/queue-text.js';
+import { isFailure } from '../../model/tasks/attempts.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
+import { formatStarvation } from '../../protocol/text/queues.js';
 import { formatHalts, formatPausedGroups } from '../leadership/queues/bottleneck.js';
 import { findStarvation } from '../leadership/queues/starvation.js';
 import type { Replica } from '../replica/replica.js';

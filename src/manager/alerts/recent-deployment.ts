@@ -2,14 +2,14 @@
  * A rollout cannot notice that a version breaks a rare job, or a task that wakes up later. If a queue
  * begins to fail within a day of a deployment of its workers, the alert names that deployment.
  */
-import { listVersionHandlers } from '../../cluster/queries/instance-workers.js';
+import { listVersionHandlers } from '../../cluster/queries/services/instance-workers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { getLatest } from '../../model/deployment.js';
-import { formatDuration } from '../../model/durations.js';
-import { inScope, type Scope } from '../../model/scope.js';
 import { getVersion, type Service } from '../../model/service.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { FailingQueue } from '../shared/queue-recorder.js';
+import type { FailingQueue } from '../shared/queues/recorder.js';
 
 const RECENT_MS = 24 * 3_600_000;
 

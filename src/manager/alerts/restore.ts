@@ -2,7 +2,7 @@ import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { downtimeSince } from '../../model/dates.js';
-import { formatDuration } from '../../model/durations.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 
 const MAX_PAUSE_MS = 3_600_000;

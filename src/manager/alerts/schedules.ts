@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../cluster/state/state.js';
+import { canSee, type Scope } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import type { Schedule } from '../../model/schedule.js';
-import { canSee, type Scope } from '../../model/scope.js';
 
 const MAX_NAMED_SCHEDULES = 3;
 

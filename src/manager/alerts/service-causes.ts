@@ -2,13 +2,13 @@
  * Tells whether a service lacks its instances for a harmless reason, or because something is
  * broken.
  */
-import { isDown, isRepair } from '../../cluster/queries/outages.js';
-import { type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
-import { isOffApplicationNode, isSuitable } from '../../cluster/state/fit.js';
+import { isDown, isRepair } from '../../cluster/queries/services/outages.js';
+import { type ObservedInstance, observeAll } from '../../cluster/queries/services/services.js';
+import { isOffApplicationNode, isSuitable } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { isStoppedOnPurpose } from '../members/targets.js';
+import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
 import type { ServiceStatus } from '../summaries/services.js';
 
 /** The first replacement of a failed instance is created within this time. */

@@ -1,3 +1,4 @@
+import { inScope, type Scope } from '../../model/access/scope.js';
 import {
   type AlertCode,
   compareAlerts,
@@ -6,7 +7,6 @@ import {
 } from '../../model/alert.js';
 import { taskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import { inScope, type Scope } from '../../model/scope.js';
 import type { WallTime } from '../../model/time.js';
 import type { Replica } from '../replica/replica.js';
 import type { ServiceStatus } from '../summaries/services.js';

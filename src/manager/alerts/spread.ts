@@ -1,5 +1,5 @@
-import { findEligibleNodes, observeAll } from '../../cluster/queries/services.js';
-import { getLabel } from '../../cluster/state/fit.js';
+import { findEligibleNodes, observeAll } from '../../cluster/queries/services/services.js';
+import { getLabel } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';

@@ -1,9 +1,9 @@
 import type { ClusterState } from '../../cluster/state/state.js';
+import { canSee, inScope, type Scope } from '../../model/access/scope.js';
 import { createAlert, type DetailedAlert } from '../../model/alert.js';
-import { isStuck } from '../../model/attempts.js';
-import { formatDuration } from '../../model/durations.js';
-import type { Task } from '../../model/model.js';
-import { canSee, inScope, type Scope } from '../../model/scope.js';
+import type { Task } from '../../model/task.js';
+import { isStuck } from '../../model/tasks/attempts.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 import { type Stall, usesRoom } from '../leadership/queues/stalls.js';
 import type { Replica } from '../replica/replica.js';

@@ -4,19 +4,19 @@
  */
 import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../../cluster/state/entries.js';
-import { isSuitable } from '../../cluster/state/fit.js';
+import { isSuitable } from '../../cluster/state/nodes/placement.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
+import { firstWaiting } from '../../cluster/state/queues/start-order.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { firstWaiting } from '../../cluster/state/walk.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
-import { must } from '../../model/invariant.js';
-import { isJob } from '../../model/kind.js';
-import type { Task } from '../../model/model.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import type { Task } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
+import { must } from '../../model/util/invariant.js';
 import type { Throughput } from '../../protocol/schemas/overview.js';
 import { explain } from '../../scheduler/explain/explain.js';
-import { ServiceRoom } from './service-room.js';
+import { ServiceRoom } from './service-capacity.js';
 
 /** PERF: each kind of task is compared with every node, so a large cluster looks at fewer kinds. */
 const MAX_COMPARISONS = 100_000;

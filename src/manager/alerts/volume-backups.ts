@@ -8,12 +8,12 @@ import {
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { getDumpCommands } from '../../model/backups/volumes.js';
-import { formatBytes } from '../../model/bytes.js';
-import { formatDuration } from '../../model/durations.js';
-import { must } from '../../model/invariant.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { formatBytes } from '../../model/text/bytes.js';
+import { formatDuration } from '../../model/text/durations.js';
+import { must } from '../../model/util/invariant.js';
 import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import type { Replica } from '../replica/replica.js';
 import { summarizeVolumeBackups } from '../summaries/backups.js';

@@ -1,9 +1,13 @@
-import { type RecordLookup, readPack } from '../../cluster/state/finished.js';
-import { getSlot, type PackSummary, type SlotGroup } from '../../cluster/state/pack-header.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { type RecordLookup, readPack } from '../../cluster/state/tasks/finished.js';
+import {
+  getSlot,
+  type PackSummary,
+  type SlotGroup,
+} from '../../cluster/state/tasks/pack-header.js';
+import { canSee, EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
-import { formatDuration } from '../../model/durations.js';
-import { canSee, EVERYTHING, inScope, type Scope } from '../../model/scope.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 
 const MAX_NAMED_WORKFLOWS = 3;

@@ -6,7 +6,7 @@ import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/loca
 import { isLongPoll, routes } from '../../protocol/routes.js';
 import type { WriteStamp } from '../../protocol/write-stamp.js';
 import type { Clock, Timer } from '../../shared/clock.js';
-import { toPatience } from '../overload/patience.js';
+import { toPatience } from '../overload/caller-timeouts.js';
 import { MAX_DELAY_MS, type Patience } from '../overload/work-lane.js';
 import type { WorkQueue } from '../overload/work-queue.js';
 import type { Caller } from '../shared/roles.js';
@@ -94,7 +94,7 @@ class OpenCall extends EventEmitter implements CallContext {
 }
 
 /**
- * Serves the API to callers in this process (src/client/local-transport.ts), in the steps of the
+ * Serves the API to callers in this process (src/client/transport/local.ts), in the steps of the
  * HTTP server: authorizer, body budget, work queue, parser, validation, handler. The calls on a
  * submit socket (http/submit-sockets.ts) take the same steps.
  */

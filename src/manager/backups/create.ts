@@ -12,11 +12,11 @@ import {
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
 import { createState } from '../../cluster/state/state.js';
+import { formatTimeline } from '../../protocol/cluster-timeline.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { formatTimeline } from '../../protocol/timeline.js';
 import type { Clock } from '../../shared/clock.js';
 import { encryptFor } from '../keys/recovery-key.js';
-import { parseAddressBook } from '../members/address-book.js';
+import { parseAddressBook } from '../membership/address-book.js';
 import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
 import { BACKUP_FORMAT, type BackupHeader } from './header.js';

@@ -1,5 +1,5 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { TaskState } from '../../model/model.js';
+import type { TaskState } from '../../model/task.js';
 import type { WallTime } from '../../model/time.js';
 import type { EncryptedBox } from '../keys/recovery-key.js';
 

@@ -3,7 +3,7 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
 import { getOverdueMs } from '../../model/backups/store.js';
-import { formatDuration } from '../../model/durations.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { WallTime } from '../../model/time.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';

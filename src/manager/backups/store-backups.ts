@@ -20,7 +20,7 @@ import { uploadData, writeManifest } from '../../backups/upload.js';
 import { listDeclaredVolumes } from '../../cluster/queries/backups.js';
 import { type BackupStore, isSamePlace, type StoredBackup } from '../../model/backups/store.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { formatTimeline } from '../../protocol/timeline.js';
+import { formatTimeline } from '../../protocol/cluster-timeline.js';
 import { atNextPeriod, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';

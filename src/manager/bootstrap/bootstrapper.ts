@@ -16,9 +16,9 @@ import { type Clock, sleep } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { jitter, type Random, randomString } from '../../shared/random.js';
 import { deriveJoinKey } from '../keys/token.js';
-import { encodeAddressBook } from '../members/address-book.js';
-import type { KnownBook } from '../members/members.js';
-import { createAddressBook, type JoinRequest } from '../members/requests.js';
+import { encodeAddressBook } from '../membership/address-book.js';
+import type { KnownBook } from '../membership/known-managers.js';
+import { createAddressBook, type JoinRequest } from '../membership/requests.js';
 import { NO_INPUT } from '../shared/calls.js';
 import { ConfigError, type ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
@@ -157,7 +157,7 @@ export class Bootstrapper {
     const { settings, expected, random } = this.#options;
     if (joinTarget !== null) return this.#joinCluster(joinTarget.addresses, joinTarget.clusterId);
     // With TLS there are no certificates to talk with yet, so `quorate init` bootstraps alone.
-    // enter.ts has already checked that no listed manager has a cluster.
+    // enter-cluster.ts has already checked that no listed manager has a cluster.
     const bootstrapsAlone = expected.length === 0 || settings.tls === true;
     if (newClusterId !== null && bootstrapsAlone) return this.#createCluster(newClusterId, []);
 

@@ -1,7 +1,7 @@
 import { serverId } from '../../../raft/ids.js';
 import type { Transport } from '../../protocol/transport.js';
 import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
-import type { Members } from '../members/members.js';
+import type { Members } from '../membership/known-managers.js';
 import { NO_INPUT } from '../shared/calls.js';
 
 const SEARCH_MS = 1000;

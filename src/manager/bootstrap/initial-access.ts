@@ -2,7 +2,7 @@
  * `quorate init` creates the first credentials of a cluster before there is a log. They wait in the
  * data directory until the manager leads, and can commit them.
  */
-import type { CertificateAuthority, Token } from '../../model/access.js';
+import type { CertificateAuthority, Token } from '../../model/access/credentials.js';
 import type { Command } from '../../model/command.js';
 import type { WallTime } from '../../model/time.js';
 import type { Clock, Timer } from '../../shared/clock.js';

@@ -1,5 +1,5 @@
 /** The checks and calls with which a new manager prepares to join a running cluster. */
-import { isOlderRelease } from '../../model/release.js';
+import { isOlderRelease } from '../../model/util/compare-releases.js';
 import { OLDEST_VERSION } from '../../model/versions.js';
 import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';

@@ -6,9 +6,9 @@
  */
 import { chmodSync } from 'node:fs';
 import { SALVAGE_ADVICE } from '../../../storage/record.js';
-import { computeFingerprint } from '../../client/fetch-ca.js';
-import { createHttpTransport } from '../../client/http-call.js';
-import { createTrust } from '../../client/trust.js';
+import { computeFingerprint } from '../../client/access/fetch-ca.js';
+import { createTrust } from '../../client/access/trust.js';
+import { createHttpTransport } from '../../client/transport/http-call.js';
 import type { WallTime } from '../../model/time.js';
 import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';

@@ -9,12 +9,12 @@ import { join } from 'node:path';
 import type { Configuration } from '../../../raft/entry.js';
 import { majority } from '../../../raft/quorum.js';
 import { JOINING, KEYS } from '../../../storage/directory.js';
-import { callUnverified } from '../../client/fetch-ca.js';
-import { getSocketPath } from '../../client/unix-socket.js';
+import { callUnverified } from '../../client/access/fetch-ca.js';
+import { getSocketPath } from '../../client/transport/unix-socket.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import type { Logger } from '../../shared/logger.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
-import { parseAddressBook } from '../members/address-book.js';
+import { parseAddressBook } from '../membership/address-book.js';
 import {
   ConfigError,
   type Endpoint,

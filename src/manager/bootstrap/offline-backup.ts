@@ -4,7 +4,7 @@ import { packageVersion } from '../../shared/package.js';
 import { packStorage } from '../backups/create.js';
 import { saveBackup } from '../backups/file.js';
 import { readUnapplied, replayLog } from './replay.js';
-import { openStopped } from './stopped.js';
+import { openStopped } from './stopped-manager.js';
 
 /**
  * Writes a backup of a stopped manager. The backup holds the stored state with the log applied, up

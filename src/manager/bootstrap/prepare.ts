@@ -1,6 +1,6 @@
 /**
  * `quorate init` and `quorate join` record in an empty directory which cluster it is for. That
- * record is the *intent*, which the manager carries out at its first start (enter.ts).
+ * record is the *intent*, which the manager carries out at its first start (enter-cluster.ts).
  */
 import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
@@ -16,14 +16,14 @@ import {
   START,
 } from '../../../storage/directory.js';
 import { requireUnlocked } from '../../../storage/level-storage.js';
-import { readIdentity } from '../../../storage/peek.js';
+import { readIdentity } from '../../../storage/read-identity.js';
 import { StorageError } from '../../../storage/storage.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 import { type Random, randomString, systemRandom } from '../../shared/random.js';
 import { ConfigError } from '../shared/config.js';
 import { type BootstrapIntent, CLUSTER_ID_LENGTH, JOIN_KEY_LENGTH } from './bootstrapper.js';
-import { readIntent, writeIntent } from './enter.js';
-import { requireOwner, requireOwnerOfEmpty } from './owner.js';
+import { requireOwner, requireOwnerOfEmpty } from './directory-owner.js';
+import { readIntent, writeIntent } from './enter-cluster.js';
 
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({

@@ -7,7 +7,7 @@
 import { v4 } from 'uuid';
 import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { fillDirectory, type InitialState } from '../../../storage/fill.js';
+import { fillDirectory, type InitialState } from '../../../storage/fill-from-snapshot.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import {
   ACCESS_KEY,
@@ -21,13 +21,13 @@ import {
   UNFINISHED_RANGE,
 } from '../../cluster/codec/records.js';
 import { findEntityKind, NODE_OWNERS, NODES, SECRETS } from '../../cluster/state/entities.js';
-import type { CertificateAuthority } from '../../model/access.js';
-import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model/attempts.js';
+import type { CertificateAuthority } from '../../model/access/credentials.js';
 import type { Command } from '../../model/command.js';
 import { findValue } from '../../model/secret.js';
+import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model/tasks/attempts.js';
 import type { WallTime } from '../../model/time.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
-import { formatTimeline } from '../../protocol/timeline.js';
+import { formatTimeline } from '../../protocol/cluster-timeline.js';
 import { type Random, randomString, uuidBytes } from '../../shared/random.js';
 import type { Backup } from '../backups/file.js';
 import { BackupError, type BackupHeader } from '../backups/header.js';
@@ -42,13 +42,17 @@ import {
 import { isCaOf } from '../keys/certificates.js';
 import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
-import { encodeAddressBook, type ManagerEntry, parseAddressBook } from '../members/address-book.js';
-import type { KnownBook } from '../members/members.js';
-import { encodeTimelineCounters } from './counters.js';
+import {
+  encodeAddressBook,
+  type ManagerEntry,
+  parseAddressBook,
+} from '../membership/address-book.js';
+import type { KnownBook } from '../membership/known-managers.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
 import { createTimelineEntries } from './timeline.js';
+import { encodeTimelineCounters } from './timeline-counters.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_GAP = 1000;

@@ -20,9 +20,9 @@ import {
   META_KEY,
   USER_EVENTS_PREFIX,
 } from '../../cluster/codec/records.js';
+import { raiseVersion } from '../../cluster/commands/cluster-version.js';
 import { decodeBatch, encodeBatch } from '../../cluster/commands/command-batch.js';
-import { raiseVersion } from '../../cluster/commands/versions.js';
-import { listMissingSecrets } from '../../cluster/queries/secrets.js';
+import { listMissingSecrets } from '../../cluster/queries/services/secrets.js';
 import {
   encodeDefaultMeta,
   type Reconciliation,
@@ -40,7 +40,7 @@ import {
   OLDEST_VERSION,
   VERSIONS,
 } from '../../model/versions.js';
-import { parseAddressBook } from '../members/address-book.js';
+import { parseAddressBook } from '../membership/address-book.js';
 import { replay, replayLog, type StoredState } from './replay.js';
 
 export interface SalvagedState extends Reconciliation {
@@ -273,8 +273,8 @@ function findAppliedIndex({ head, batches, lastIndex }: Remains, records: Record
 /**
  * Whether the log alone leads to the state. That is not so after a recovery, even if the entries
  * that the recovery has compacted are still on disk. Those entries lack the new counters
- * (counters.ts), so every later report of a worker would be rejected, and they still contain any
- * voided command.
+ * (timeline-counters.ts), so every later report of a worker would be rejected, and they still
+ * contain any voided command.
  */
 function canRebuildFromLog(remains: Remains): boolean {
   const { entries, lastIndex } = remains;

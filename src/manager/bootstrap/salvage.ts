@@ -17,12 +17,12 @@ import {
   encodeAccess,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
-import type { CertificateAuthority } from '../../model/access.js';
-import { formatTimeline } from '../../protocol/timeline.js';
+import type { CertificateAuthority } from '../../model/access/credentials.js';
+import { formatTimeline } from '../../protocol/cluster-timeline.js';
 import { packageVersion } from '../../shared/package.js';
 import { BACKUP_FORMAT, type BackupHeader } from '../backups/header.js';
 import { readKeyring } from '../keys/keyring.js';
-import { findManager, hasJoined, parseAddressBook } from '../members/address-book.js';
+import { findManager, hasJoined, parseAddressBook } from '../membership/address-book.js';
 import { ConfigError } from '../shared/config.js';
 import { requireNoQuorum } from './live-cluster.js';
 import { type RestoreOptions, restore } from './restore.js';

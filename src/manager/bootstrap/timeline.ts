@@ -18,7 +18,7 @@ import { META_KEY } from '../../cluster/codec/records.js';
 import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { Command } from '../../model/command.js';
 import type { WallTime } from '../../model/time.js';
-import type { Timeline } from '../../protocol/timeline.js';
+import type { Timeline } from '../../protocol/cluster-timeline.js';
 import { type Random, randomString } from '../../shared/random.js';
 import {
   type AddressBook,
@@ -26,10 +26,10 @@ import {
   findManager,
   type ManagerEntry,
   parseAddressBook,
-} from '../members/address-book.js';
-import type { KnownBook } from '../members/members.js';
-import { encodeTimelineCounters } from './counters.js';
+} from '../membership/address-book.js';
+import type { KnownBook } from '../membership/known-managers.js';
 import type { Replay } from './replay.js';
+import { encodeTimelineCounters } from './timeline-counters.js';
 
 /** The membership on a recoverable disk, or an `error` that completes "the disk ...". */
 export type RecoveryCheck =
@@ -169,5 +169,5 @@ export function createTimelineEntries(
   ];
 }
 
-/** The audit log's actor for someone with access to a manager's files (keys/console.ts). */
+/** The audit log's actor for someone with access to a manager's files (keys/console-key.ts). */
 export const CONSOLE = 'console';

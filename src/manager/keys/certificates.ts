@@ -44,7 +44,7 @@ import {
   Validity,
   Version,
 } from '@peculiar/asn1-x509';
-import type { CertificateAuthority } from '../../model/access.js';
+import type { CertificateAuthority } from '../../model/access/credentials.js';
 import type { WallTime } from '../../model/time.js';
 import {
   type CertificateSubject,

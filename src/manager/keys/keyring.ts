@@ -1,7 +1,7 @@
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/trust.js';
-import type { CertificateAuthority } from '../../model/access.js';
+import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/access/trust.js';
+import type { CertificateAuthority } from '../../model/access/credentials.js';
 import {
   type CertificateSubject,
   parseCertificateSubject,

@@ -4,8 +4,8 @@
  * cluster's certificate authorities (CAs) sign the timeline.
  */
 import { sign, verify } from 'node:crypto';
-import type { CertificateAuthority } from '../../model/access.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
+import type { CertificateAuthority } from '../../model/access/credentials.js';
+import type { ClusterRef } from '../../protocol/cluster-timeline.js';
 
 const MAX_SIGNATURES = 8;
 

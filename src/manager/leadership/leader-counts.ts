@@ -2,8 +2,8 @@ import type { ClusterEvent } from '../../cluster/state/state.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import { Histogram, TASK_BUCKETS } from '../../metrics/histogram.js';
 import { MAX_HANDLERS } from '../../metrics/named-series.js';
-import type { Preemptor } from '../../model/preemption.js';
 import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
+import type { Preemptor } from '../../model/tasks/preemption.js';
 
 type Finished = Extract<ClusterEvent, { type: 'finished' }>;
 
@@ -19,7 +19,7 @@ export const MAX_QUEUE_LABELS = 100;
 export class LeaderCounts {
   /** Finished jobs, by handler. */
   readonly ends = new OutcomeCounts({ succeeded: 0, failed: 0, cancelled: 0 });
-  /** By queue: attempts and tries of steps (cluster/commands/tries.ts). */
+  /** By queue: attempts and tries of steps (cluster/commands/queues/failure-rate.ts). */
   readonly attempts = new OutcomeCounts({ succeeded: 0, failed: 0 }, MAX_QUEUE_LABELS);
   readonly waitSeconds = new Histogram(
     'task_wait_duration_seconds',

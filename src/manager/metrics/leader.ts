@@ -1,7 +1,7 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { Clock } from '../../shared/clock.js';
 import { MAX_NAMED_PREEMPTORS } from '../leadership/leader-counts.js';
-import { listScrapeTargets } from '../members/targets.js';
+import { listScrapeTargets } from '../membership/scrape-targets.js';
 import type { Replica } from '../replica/replica.js';
 import { listHandlers, listKnownQueues } from './queues.js';
 import { lacksState, toSamples } from './samples.js';

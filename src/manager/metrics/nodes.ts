@@ -1,5 +1,5 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { DiskUsage, NodeUsage } from '../../model/node-usage.js';
+import type { DiskUsage, NodeUsage } from '../../model/nodes/usage.js';
 import type { Replica } from '../replica/replica.js';
 import { oncePerScrape } from './samples.js';
 

@@ -1,8 +1,12 @@
-import { collectQueueNames, countDemand, listQueueNames } from '../../cluster/queries/queues.js';
+import {
+  collectQueueNames,
+  countDemand,
+  listQueueNames,
+} from '../../cluster/queries/queues/queues.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
-import { handlerOf } from '../../model/model.js';
 import { MAX_QUEUES, QUEUE_SETTINGS } from '../../model/queue.js';
+import { handlerOf } from '../../model/task.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { MAX_QUEUE_LABELS } from '../leadership/leader-counts.js';
 import type { Replica } from '../replica/replica.js';

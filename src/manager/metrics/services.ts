@@ -1,6 +1,6 @@
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
-import { EVERYTHING } from '../../model/scope.js';
+import { EVERYTHING } from '../../model/access/scope.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import type { Replica } from '../replica/replica.js';
 import { toSummary } from '../services/views.js';

@@ -3,12 +3,12 @@
  * do that while this manager's copy of the state may be outdated or wrong (`lacksState`).
  */
 
-import { findSlowedNodes } from '../../cluster/queries/trouble.js';
+import { findSlowedNodes } from '../../cluster/queries/nodes/failing-nodes.js';
+import { longestWaitSinceMs } from '../../cluster/state/queues/start-order.js';
 import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.js';
-import { longestWaitSinceMs } from '../../cluster/state/walk.js';
 import type { MetricsPage } from '../../metrics/page.js';
 import { getStateLimit } from '../../model/settings.js';
-import { isStoppedOnPurpose } from '../members/targets.js';
+import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
 import type { Replica } from '../replica/replica.js';
 import { lacksState, toSamples } from './samples.js';
 

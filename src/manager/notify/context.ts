@@ -1,5 +1,5 @@
 import type { AlertSources } from '../alerts/sources.js';
-import type { CourierContext } from './courier.js';
+import type { CourierContext } from './delivery.js';
 import type { Message, MessageItem } from './message.js';
 
 /** What the parts of the notifier share. */

@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto';
 import { type ChannelFormat, type ChannelSettings, FIRST_INCIDENT } from '../../model/channel.js';
-import { formatDuration } from '../../model/durations.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { WallTime } from '../../model/time.js';
 import type { Message, MessageItem } from './message.js';
 

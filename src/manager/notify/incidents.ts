@@ -8,7 +8,7 @@
  * one incident.
  */
 import { FIRST_INCIDENT, type Problem } from '../../model/channel.js';
-import { getOrCreate } from '../../model/multimap.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 import { getAnnounced, type Report, toProblemKey } from './problems.js';
 
 /**

@@ -15,7 +15,7 @@ import { computeDetailedAlerts } from '../alerts/alerts.js';
 import { listSuitableNodes } from '../alerts/service-causes.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { createMessage, isMuted, type NotifierContext } from './context.js';
-import { Courier } from './courier.js';
+import { Courier } from './delivery.js';
 import { formatRequest, HEARTBEAT } from './formats.js';
 import { createTestItem, type MessageItem, toItem } from './message.js';
 import { Outbox, summarizeProblems } from './outbox.js';

@@ -4,7 +4,7 @@ import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-
 import { createAlert } from '../../model/alert.js';
 import type { Channel, ChannelTarget, Problem } from '../../model/channel.js';
 import { createMessage, isMuted, type NotifierContext } from './context.js';
-import { Courier } from './courier.js';
+import { Courier } from './delivery.js';
 import { hasTarget } from './leader.js';
 import { toItem } from './message.js';
 import { Outbox, summarizeProblems } from './outbox.js';

@@ -1,6 +1,6 @@
 import { acceptsAlert, type Channel, type Problem } from '../../model/channel.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Courier } from './courier.js';
+import type { Courier } from './delivery.js';
 import { formatRequest } from './formats.js';
 import { assignIncidents, selectOneIncident } from './incidents.js';
 import type { Message } from './message.js';

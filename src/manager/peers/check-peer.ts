@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
-import { compareTimelines, formatTimeline } from '../../protocol/timeline.js';
-import { NO_TIMELINE, parseAddressBook, wasRemoved } from '../members/address-book.js';
-import type { Members } from '../members/members.js';
+import { compareTimelines, formatTimeline } from '../../protocol/cluster-timeline.js';
+import { NO_TIMELINE, parseAddressBook, wasRemoved } from '../membership/address-book.js';
+import type { Members } from '../membership/known-managers.js';
 import type { Handshake, RejectionCode } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 
@@ -101,7 +101,7 @@ function checkTimeline(
 /**
  * Rejects a peer that runs on a copy of its disk, which may have forgotten votes or entries. Each
  * start of a manager (a *boot*) is numbered on its disk. `boots` has the newest known boot of each
- * peer, and `handshake.start` is the boot that this peer claims (starts.ts).
+ * peer, and `handshake.start` is the boot that this peer claims (copied-disks.ts).
  */
 function checkBoot({ self, members, boots }: CheckContext, handshake: Handshake): Rejection | null {
   const { serverId: server, name } = handshake;

@@ -69,7 +69,7 @@ class OutgoingConnection {
   #ipAddresses: string[] | null;
   /**
    * Open connections are counted for each start (*boot*) of a peer, to detect two running copies of
-   * its disk (starts.ts). This ends the count of this connection. Null until the welcome.
+   * its disk (copied-disks.ts). This ends the count of this connection. Null until the welcome.
    */
   #releaseBoot: (() => void) | null = null;
 

@@ -7,9 +7,9 @@
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../model/ids.js';
 import { tryParseObject } from '../../shared/try-read.js';
-import type { Addresses, KnownBook } from '../members/members.js';
+import type { Addresses, KnownBook } from '../membership/known-managers.js';
+import { type BootRecord, MAX_EARLIER_BOOTS, type SeenBoots } from './copied-disks.js';
 import { MAX_HANDSHAKE_BYTES } from './frames.js';
-import { type BootRecord, MAX_EARLIER_BOOTS, type SeenBoots } from './starts.js';
 
 /** A connection is for Raft messages in one direction, or for one snapshot. */
 export type ConnectionPurpose = 'messages' | 'snapshot';
@@ -193,7 +193,7 @@ export function decodeBoots(payload: Uint8Array): SeenBoots | null {
   const seen = new Map<ServerId, BootRecord>();
   for (const [key, value] of Object.entries(raw)) {
     const server = asServer(Number(key));
-    // Here the nonce may also be the mark for a copied disk (DIVERGED in starts.ts).
+    // Here the nonce may also be the mark for a copied disk (DIVERGED in copied-disks.ts).
     const start = asBoot(value, asShortString);
     if (server === null || start === null) return null;
     seen.set(server, start);

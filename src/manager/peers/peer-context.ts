@@ -2,11 +2,11 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
-import type { Members } from '../members/members.js';
+import type { Members } from '../membership/known-managers.js';
 import type { LimitedLog } from '../shared/log-limit.js';
 import type { PeerConnection } from './connection.js';
+import type { BootCounters } from './copied-disks.js';
 import type { FatalCode, Handshake } from './handshake.js';
-import type { BootCounters } from './starts.js';
 import type { PeerKeys } from './tls.js';
 import type { TransportEvents } from './transport.js';
 

@@ -47,7 +47,7 @@ interface WelcomedPeer {
   readonly hello: Hello;
   /**
    * Open connections are counted for each start (*boot*) of a peer, to detect two running copies of
-   * its disk (starts.ts). This ends the count of this connection.
+   * its disk (copied-disks.ts). This ends the count of this connection.
    */
   readonly releaseBoot: () => void;
   /** Null on a connection for messages. */

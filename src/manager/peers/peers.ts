@@ -10,10 +10,11 @@ import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import { atNextPeriod, type Clock, systemClock, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { type Random, systemRandom } from '../../shared/random.js';
-import { wasRemoved } from '../members/address-book.js';
-import type { Addresses, Members } from '../members/members.js';
+import { wasRemoved } from '../membership/address-book.js';
+import type { Addresses, Members } from '../membership/known-managers.js';
 import type { Endpoint } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
+import { BootCounters, type BootRecord, type BootStore } from './copied-disks.js';
 import type { FatalCode } from './handshake.js';
 import {
   createPeerStats,
@@ -25,7 +26,6 @@ import {
 import { PeerLink } from './peer-link.js';
 import { PeerServer } from './peer-server.js';
 import { sendSnapshotTo } from './snapshot-stream.js';
-import { BootCounters, type BootRecord, type BootStore } from './starts.js';
 import type { PeerKeys } from './tls.js';
 import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.js';
 
@@ -35,7 +35,7 @@ export interface TcpTransportOptions {
   readonly name: string;
   /**
    * This *boot* (one run of the process) and the earlier boots of its disk. Peers compare boots to
-   * detect a disk that was restored from an old copy (starts.ts).
+   * detect a disk that was restored from an old copy (copied-disks.ts).
    */
   readonly start: BootRecord;
   /** The addresses at which others reach this manager. */

@@ -8,7 +8,7 @@ import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/stat
 import type { Command, CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { toFatalError } from '../shared/fatal-error.js';
-import { asTooOld } from '../shared/too-old.js';
+import { asTooOld } from '../shared/too-old-error.js';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {

@@ -1,8 +1,8 @@
 import { createHash, hash } from 'node:crypto';
 import type { LocalSnapshot } from '../../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
+import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/comparable-records.js';
 import { readLogical } from '../../cluster/state/entities.js';
-import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/logical.js';
 import { UNSET_VERSION } from '../../model/versions.js';
 import { type Clock, pause } from '../../shared/clock.js';
 import type { StateDigest } from '../peers/transport.js';

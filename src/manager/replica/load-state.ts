@@ -1,12 +1,12 @@
 /** Loads the stored state into memory, at the start and after a snapshot was installed. */
 import type { Storage } from '../../../storage/storage.js';
 import { FINISHED_RANGE } from '../../cluster/codec/records.js';
-import type { FinishedTasks, RecordLookup } from '../../cluster/state/finished.js';
 import { RESTORE_RANGES, StateRestorer } from '../../cluster/state/restore.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import type { FinishedTasks, RecordLookup } from '../../cluster/state/tasks/finished.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
-import { formatTooOld } from '../members/versions.js';
-import { asTooOld, TooOldError } from '../shared/too-old.js';
+import { formatTooOld } from '../membership/versions.js';
+import { asTooOld, TooOldError } from '../shared/too-old-error.js';
 
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;

@@ -2,9 +2,9 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import { Machines, REPORT_TTL_MS } from '../leadership/machines.js';
+import { Machines, REPORT_TTL_MS } from '../leadership/manager-reports.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
-import { type Connectivity, type Link, listBrokenLinks } from '../members/links.js';
+import { type Connectivity, type Link, listBrokenLinks } from '../membership/connectivity.js';
 import type { DigestReport, MachineStatus, PeerTransport } from '../peers/transport.js';
 import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
 import {

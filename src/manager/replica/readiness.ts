@@ -1,7 +1,7 @@
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../shared/clock.js';
-import { listBrokenLinks } from '../members/links.js';
-import type { ProbedHealth } from '../members/requests.js';
+import { listBrokenLinks } from '../membership/connectivity.js';
+import type { ProbedHealth } from '../membership/requests.js';
 import { getDiskLevel, isAtLeast } from '../shared/disk-space.js';
 import { formatDivergence } from './errors.js';
 import type { Replica } from './replica.js';

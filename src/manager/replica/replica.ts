@@ -41,22 +41,21 @@ import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.j
 import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
-import { readPayload } from '../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
-import { hasTexts, readTexts, type TextReader } from '../../cluster/state/texts.js';
+import { hasTexts, readTexts, type TextReader } from '../../cluster/state/tasks/inputs-on-disk.js';
+import { readPayload } from '../../cluster/state/tasks/payloads.js';
 import type { Command, Outcome } from '../../model/command.js';
-import type { PayloadReader } from '../../model/payload.js';
+import type { PayloadReader } from '../../model/tasks/payload.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import { type Clock, sleep } from '../../shared/clock.js';
 import type { Leadership } from '../leadership/leadership.js';
-import type { ManagerEntry } from '../members/address-book.js';
-import type { Members } from '../members/members.js';
+import type { ManagerEntry } from '../membership/address-book.js';
+import type { Members } from '../membership/known-managers.js';
 import { SLICE_MS, type WorkClass } from '../overload/work-queue.js';
 import type { ManagerConfig } from '../shared/config.js';
-import type { QueueRecorder } from '../shared/queue-recorder.js';
-import { runDeferredCheck } from './deferred-check.js';
+import type { QueueRecorder } from '../shared/queues/recorder.js';
 import {
   bootstrappingError,
   divergedError,
@@ -74,6 +73,7 @@ import {
 } from './parts.js';
 import type { ProposalClass } from './proposals.js';
 import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
+import { runDeferredCheck } from './verify-payloads.js';
 
 const STOP_WAIT_MS = 1000;
 /** The maximum length of an iteration, so that timers and sockets are served too. */

@@ -2,7 +2,7 @@ import Denque from 'denque';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
-import type { Retention } from '../../cluster/state/event-log.js';
+import type { Retention } from '../../cluster/state/events/log.js';
 import type { FinishedPreload } from '../../cluster/state/restore.js';
 import {
   type ApplyResult,
@@ -14,7 +14,7 @@ import type { CommandBatch } from '../../model/command.js';
 import { VERSIONS, type Versions } from '../../model/versions.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Random } from '../../shared/random.js';
-import { QueueRecorder } from '../shared/queue-recorder.js';
+import { QueueRecorder } from '../shared/queues/recorder.js';
 import { applyEntry, readBatch } from './apply-entry.js';
 import type { StateWrite } from './group-commit.js';
 import { type OnLoadProgress, requireSupportedVersion, restoreState } from './load-state.js';

@@ -4,11 +4,11 @@ import type { Raft } from '../../../raft/index.js';
 import { type Message, NO_ROUND } from '../../../raft/message.js';
 import type { Clock } from '../../shared/clock.js';
 import type { TransportEvents } from '../peers/transport.js';
-import type { Failover } from './failover.js';
-import type { HeartbeatDelay } from './heartbeat-delay.js';
-import type { LeaderRole } from './leader-role.js';
+import type { Failover } from './leader/failover.js';
+import type { HeartbeatDelay } from './leader/heartbeat-delay.js';
+import type { LeaderRole } from './leader/role.js';
 import type { MachineMonitor } from './machine-monitor.js';
-import type { Snapshots } from './snapshots.js';
+import type { Snapshots } from './snapshots/snapshots.js';
 import type { Ticker } from './ticker.js';
 import type { Verifier } from './verifier.js';
 

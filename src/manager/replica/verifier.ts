@@ -31,13 +31,13 @@ import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Verification } from '../../protocol/schemas/managers.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import { REPORT_TTL_MS } from '../leadership/machines.js';
-import { hasJoined, type ManagerEntry } from '../members/address-book.js';
-import type { Members } from '../members/members.js';
+import { REPORT_TTL_MS } from '../leadership/manager-reports.js';
+import { hasJoined, type ManagerEntry } from '../membership/address-book.js';
+import type { Members } from '../membership/known-managers.js';
 import type { DigestReport, StateDigest } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
+import { judgeDigests, type Verdict } from './compare-digests.js';
 import { computeDigest } from './digest.js';
-import { judgeDigests, type Verdict } from './verdict.js';
 
 /** The digests of this many revisions are kept, because some managers reach a revision late. */
 const MAX_ROUNDS = 16;

@@ -1,6 +1,6 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
-import { addTo } from '../../model/multimap.js';
+import { addTo } from '../../model/util/multimap.js';
 import { type Clock, pause, type Timer } from '../../shared/clock.js';
 
 /** Callers that wait for an event of a task. Works on followers too. */

@@ -7,9 +7,9 @@
  */
 
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
+import { inScope, scopeOf } from '../../model/access/scope.js';
 import { toLocalName } from '../../model/application.js';
 import type { TaskId } from '../../model/ids.js';
-import { TASK_OPTIONS, type TaskSpecOptions } from '../../model/model.js';
 import { CONTAINER_ROWS } from '../../model/options/run.js';
 import {
   CHECK_ROWS,
@@ -18,7 +18,6 @@ import {
   INSTANCE_RUN_ROWS,
   SERVICE_ROWS,
 } from '../../model/options/service.js';
-import { inScope, scopeOf } from '../../model/scope.js';
 import {
   findDefaultPort,
   findSingleWriterData,
@@ -29,18 +28,19 @@ import {
   type Service,
   type ServiceSettings,
 } from '../../model/service.js';
-import { optionsOf } from '../../model/spec.js';
+import { TASK_OPTIONS, type TaskSpecOptions } from '../../model/task.js';
+import { optionsOf } from '../../model/tasks/spec.js';
 import { toVolumeVariable } from '../../model/volume.js';
+import { didYouMean } from '../../protocol/did-you-mean.js';
 import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.js';
-import { didYouMean } from '../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import type { Replica } from '../replica/replica.js';
 import { requireSize } from '../shared/json-size.js';
 import type { Caller } from '../shared/roles.js';
-import { parseOptions } from '../specs/task-options.js';
-import { toTaskSpec, validateTask } from '../specs/task-spec.js';
+import { parseOptions } from '../tasks/options.js';
+import { toTaskSpec, validateTask } from '../tasks/spec.js';
 import { checkRoute } from './routes.js';
 import {
   omitPortVariables,

@@ -1,14 +1,14 @@
 /** Resolves the names by which services refer to each other, and checks `dependsOn`. */
 
 import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../model/scope.js';
+import { inScope, scopeOf } from '../../model/access/scope.js';
 import { getVersion } from '../../model/service.js';
+import { didYouMean } from '../../protocol/did-you-mean.js';
 import { fieldError } from '../../protocol/errors.js';
-import { didYouMean } from '../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 import type { Caller } from '../shared/roles.js';
+import { findServiceId } from './application-names.js';
 import { toDefinition } from './definition.js';
-import { findServiceId } from './names.js';
 import type { FoundService, ServiceFinder } from './run-config.js';
 
 /** The services of a file. */

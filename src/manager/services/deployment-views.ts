@@ -1,8 +1,9 @@
 /** Shows the deployments of an application, without the parts that are outside a token's scope. */
 
-import { findLiveService } from '../../cluster/queries/deployments.js';
-import { adviseOnWaiting } from '../../cluster/queries/migration-needs.js';
+import { findLiveService } from '../../cluster/queries/deployments/deployments.js';
+import { adviseOnWaiting } from '../../cluster/queries/deployments/migration-order.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { canSee, inScope, type Scope } from '../../model/access/scope.js';
 import type {
   Deployment,
   DeploymentChange,
@@ -10,10 +11,9 @@ import type {
   KeptReason,
 } from '../../model/deployment.js';
 import type { ScheduleId } from '../../model/ids.js';
-import { canSee, inScope, type Scope } from '../../model/scope.js';
 import { asRunning, getVersion } from '../../model/service.js';
-import { formatRun } from '../../protocol/run-text.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
+import { formatRun } from '../../protocol/text/run.js';
 import type { Replica } from '../replica/replica.js';
 import {
   failureView,

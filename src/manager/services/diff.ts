@@ -1,13 +1,13 @@
 /** Computes the differences that `quorate apply` shows, such as `replicas` going from 2 to 3. */
 
-import { isSame } from '../../cluster/queries/services.js';
-import { HIDDEN } from '../../model/access.js';
-import { formatExactDuration } from '../../model/durations.js';
-import { RawNumber } from '../../model/json-numbers.js';
+import { isSame } from '../../cluster/queries/services/services.js';
+import { HIDDEN } from '../../model/access/credentials.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
 import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
 import { INSTANCE_ROWS, INSTANCE_RUN_ROWS, SERVICE_ROWS } from '../../model/options/service.js';
 import { getDefaultMaxDelay, TASK_ROWS } from '../../model/options/task.js';
+import { formatExactDuration } from '../../model/text/durations.js';
+import { RawNumber } from '../../model/util/json-numbers.js';
 import type { ApplyResult, ServiceDefinition } from '../../protocol/schemas/services.js';
 import { findDerived, type ParsedService, toDefinition } from './definition.js';
 

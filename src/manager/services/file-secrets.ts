@@ -9,12 +9,9 @@
  * An entry in a task's `secrets` is therefore either the id of an application's secret, or the
  * plain name of a file on the workers. Texts refer to a secret as `${secrets.NAME}`.
  */
-import { toTemplate } from '../../cluster/commands/links.js';
+import { toTemplate } from '../../cluster/commands/workflows/check-submit.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { mapAllTexts } from '../../model/cluster-managers.js';
-import type { FullSpec, TaskTemplate } from '../../model/model.js';
 import { sortedKeys } from '../../model/options/types.js';
-import { COMMAND_FIELDS } from '../../model/parameters.js';
 import {
   describeUnset,
   isSecretId,
@@ -23,9 +20,12 @@ import {
   toSecretId,
 } from '../../model/secret.js';
 import type { InstanceTemplate } from '../../model/service.js';
+import { mapAllTexts } from '../../model/services/managers-variable.js';
+import type { FullSpec, TaskTemplate } from '../../model/task.js';
 import { fromTemplate } from '../../model/workflow.js';
+import { COMMAND_FIELDS } from '../../model/workflow-parameters.js';
+import { didYouMean } from '../../protocol/did-you-mean.js';
 import { type FieldPath, fieldError } from '../../protocol/errors.js';
-import { didYouMean } from '../../protocol/nearest.js';
 import type { Manifest } from '../../protocol/schemas/services.js';
 
 /** These fields hold the input of handlers, which is never searched or changed. */

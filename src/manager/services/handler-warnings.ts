@@ -3,11 +3,11 @@ import {
   findInstanceOf,
   listOfferedHandlers,
   listVersionHandlers,
-} from '../../cluster/queries/instance-workers.js';
+} from '../../cluster/queries/services/instance-workers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { formatNames, pluralize } from '../../model/counts.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import type { Service } from '../../model/service.js';
+import { formatNames, pluralize } from '../../model/text/counts.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 
 type Warnings = NonNullable<ServiceView['warnings']>;

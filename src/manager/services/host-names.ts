@@ -1,4 +1,7 @@
-import { findAddresses, worksOnEveryNode } from '../../cluster/queries/private-dependencies.js';
+import {
+  findAddresses,
+  worksOnEveryNode,
+} from '../../cluster/queries/services/private-dependencies.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toLocalName } from '../../model/application.js';
 import type { Manifest } from '../../protocol/schemas/services.js';

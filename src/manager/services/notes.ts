@@ -1,17 +1,23 @@
 /** The notes and warnings about a container's ports, image and dependencies, and about schedules. */
 
 import { isDeployed } from '../../cluster/commands/deployments/begin.js';
-import { listParts, type Manifest } from '../../cluster/commands/manifest/parts.js';
-import { dropsHandler, findPlan } from '../../cluster/queries/deployments.js';
-import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
-import { findEligibleNodes, type ObservedInstance } from '../../cluster/queries/services.js';
+import { listParts, type Manifest } from '../../cluster/commands/deployments/manifest-parts.js';
+import { dropsHandler, findPlan } from '../../cluster/queries/deployments/deployments.js';
+import {
+  isPlacedOn,
+  listPrivateDependencies,
+} from '../../cluster/queries/services/private-dependencies.js';
+import {
+  findEligibleNodes,
+  type ObservedInstance,
+} from '../../cluster/queries/services/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { isWildcardAddress } from '../../model/addresses.js';
-import { formatNames } from '../../model/counts.js';
 import type { NodeId } from '../../model/ids.js';
-import { MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
+import { MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.js';
 import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../model/service.js';
-import { withOptions } from '../../model/spec.js';
+import { isWildcardAddress } from '../../model/services/addresses.js';
+import { withOptions } from '../../model/tasks/spec.js';
+import { formatNames } from '../../model/text/counts.js';
 import type { Replica } from '../replica/replica.js';
 import type { ParsedService } from './definition.js';
 import type { Change } from './diff.js';

@@ -1,7 +1,11 @@
-/** What users see of a probation (model/probation.ts), during its rollout and afterwards. */
+/**
+ * What users see of a probation (model/services/probation.ts), during its rollout and afterwards.
+ */
 
-import { listVersionHandlers } from '../../cluster/queries/instance-workers.js';
+import { listVersionHandlers } from '../../cluster/queries/services/instance-workers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { isWithin, type Scope } from '../../model/access/scope.js';
+import { findCurrentProbation, type Service } from '../../model/service.js';
 import {
   getTally,
   getWaitEnd,
@@ -11,9 +15,7 @@ import {
   hasPassed,
   isRefused,
   type Tally,
-} from '../../model/probation.js';
-import { isWithin, type Scope } from '../../model/scope.js';
-import { findCurrentProbation, type Service } from '../../model/service.js';
+} from '../../model/services/probation.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { HandlerProbationView, ProbationView } from '../../protocol/schemas/probation.js';
 

@@ -1,11 +1,11 @@
 /** Checks what a caller may do with services, beyond the role that a route requires. */
 
-import { listVolumes } from '../../cluster/commands/manifest/parts.js';
-import { getVolumeOwners } from '../../cluster/queries/applications.js';
+import { listVolumes } from '../../cluster/commands/deployments/manifest-parts.js';
+import { getVolumeOwners } from '../../cluster/queries/deployments/applications.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { allows } from '../../model/access/permissions.js';
+import { findOutOfScope, inScope, scopeOf } from '../../model/access/scope.js';
 import type { CommandOf } from '../../model/command.js';
-import { allows } from '../../model/permissions.js';
-import { findOutOfScope, inScope, scopeOf } from '../../model/scope.js';
 import {
   type Service,
   type ServiceSettings,

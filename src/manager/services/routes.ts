@@ -11,12 +11,12 @@ import {
   type Share,
   shareRoutes,
   toTraefikRouters,
-} from '../../cluster/queries/routes.js';
+} from '../../cluster/queries/services/routes.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import type { ManifestPart } from '../../model/command.js';
-import { findInvalidText, isHostGranted, type ServiceRoute } from '../../model/route.js';
-import { inScope, type Scope } from '../../model/scope.js';
 import type { Service } from '../../model/service.js';
+import { findInvalidText, isHostGranted, type ServiceRoute } from '../../model/services/route.js';
 import { fieldError } from '../../protocol/errors.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { findProxyProblem } from '../alerts/proxy.js';

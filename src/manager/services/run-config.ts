@@ -1,10 +1,8 @@
 /** The secret variables, files and references in the definition of a service. */
 
-import { isWithin } from '../../cluster/queries/services.js';
-import type { ServiceReference } from '../../model/addresses.js';
+import { isWithin } from '../../cluster/queries/services/services.js';
 import { listTmpfsTargets } from '../../model/options/engine.js';
 import { sortedKeys } from '../../model/options/types.js';
-import { fillReferences } from '../../model/parameters.js';
 import { toSecretName } from '../../model/secret.js';
 import {
   type FilePermissions,
@@ -14,9 +12,11 @@ import {
   type Port,
   type RunConfig,
 } from '../../model/service.js';
+import type { ServiceReference } from '../../model/services/addresses.js';
 import { toVolumeReference } from '../../model/volume.js';
+import { fillReferences } from '../../model/workflow-parameters.js';
+import { didYouMean } from '../../protocol/did-you-mean.js';
 import { type FieldPath, fieldError } from '../../protocol/errors.js';
-import { didYouMean } from '../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 
 const MAX_FILES_BYTES = 128 << 10;

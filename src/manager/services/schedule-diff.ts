@@ -3,11 +3,11 @@
  * converted back to the form that it has in a file, so that users recognize the fields.
  */
 
-import { isSame } from '../../cluster/queries/services.js';
+import { isSame } from '../../cluster/queries/services/services.js';
 import { scheduledTaskView } from '../../cluster/queries/views.js';
-import type { FullSpec } from '../../model/model.js';
-import type { PayloadHeader } from '../../model/payload.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
+import type { FullSpec } from '../../model/task.js';
+import type { PayloadHeader } from '../../model/tasks/payload.js';
 import { dependencyId, fromTemplate, withId, workflowOf } from '../../model/workflow.js';
 import type { ScheduleBody } from '../../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';

@@ -7,7 +7,7 @@ import {
   getParts,
   listDataNodes,
   listFittingNodes,
-} from '../../cluster/queries/application-node.js';
+} from '../../cluster/queries/deployments/single-node.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toLocalName } from '../../model/application.js';
 import type { CommandOf } from '../../model/command.js';

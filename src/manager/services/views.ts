@@ -1,16 +1,14 @@
 /** Converts stored services and their instances into what the API shows. */
 
-import { findDraining } from '../../cluster/queries/draining.js';
+import { findDraining } from '../../cluster/queries/services/draining.js';
 import {
   getRestartTime,
   type ObservedInstance,
   observeAll,
   selectListed,
-} from '../../cluster/queries/services.js';
-import { HIDDEN } from '../../model/access.js';
-import { formatManagers, rebindManagers } from '../../model/cluster-managers.js';
-import { listImageVolumeWarnings } from '../../model/image-volumes.js';
-import { type Scope, scopeOf } from '../../model/scope.js';
+} from '../../cluster/queries/services/services.js';
+import { HIDDEN } from '../../model/access/credentials.js';
+import { type Scope, scopeOf } from '../../model/access/scope.js';
 import {
   findCurrentProbation,
   getVersion,
@@ -20,6 +18,8 @@ import {
   type Service,
   type ServiceVersion,
 } from '../../model/service.js';
+import { listImageVolumeWarnings } from '../../model/services/image-volumes.js';
+import { formatManagers, rebindManagers } from '../../model/services/managers-variable.js';
 import type {
   InstanceView,
   ServiceEndpoint,

@@ -1,13 +1,13 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Retention } from '../../cluster/state/event-log.js';
-import { formatExactDuration } from '../../model/durations.js';
+import type { Retention } from '../../cluster/state/events/log.js';
+import { formatExactDuration } from '../../model/text/durations.js';
 import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 
 export type { Endpoint };
 
 export interface ListenEndpoint extends Endpoint {
-  /** Set if the wildcard address has replaced the host that the user gave (own-name.ts). */
+  /** Set if the wildcard address has replaced the host that the user gave (listen-addresses.ts). */
   readonly isWidened?: boolean;
 }
 

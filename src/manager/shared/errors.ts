@@ -1,6 +1,6 @@
 /** The errors that several handlers share. */
 
-import type { GatedOption } from '../../cluster/commands/versions.js';
+import type { GatedOption } from '../../cluster/commands/cluster-version.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterVersion } from '../../model/versions.js';

@@ -1,5 +1,5 @@
 import { StorageError } from '../../../storage/storage.js';
-import { TooOldError } from './too-old.js';
+import { TooOldError } from './too-old-error.js';
 
 /** The section of docs/operations/runbook.md that explains the recovery, by error code. */
 const RUNBOOK_SECTIONS = {

@@ -1,5 +1,5 @@
 /** Measures JSON values, in order to reject requests that are too large or too deeply nested. */
-import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
+import { RawNumber, stringifyJson } from '../../model/util/json-numbers.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 /**

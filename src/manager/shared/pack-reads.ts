@@ -4,9 +4,10 @@
  * those reads towards the size of a batch, which keeps any one batch from blocking the managers for
  * long.
  */
-import { PACK_BUDGET_BYTES, PackBudget } from '../../cluster/state/pack-budget.js';
+
 import type { ClusterState } from '../../cluster/state/state.js';
-import { hasTexts } from '../../cluster/state/texts.js';
+import { hasTexts } from '../../cluster/state/tasks/inputs-on-disk.js';
+import { PACK_BUDGET_BYTES, PackBudget } from '../../cluster/state/tasks/pack-budget.js';
 import type { TaskId } from '../../model/ids.js';
 
 /** The limit of a batch, which is one value on disk and one part of a message. */

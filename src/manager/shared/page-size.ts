@@ -3,7 +3,7 @@
  * returns it. A view may contain compressed *payloads* (inputs and results), whose `length`
  * declares their expanded size.
  */
-import type { SerializedValue } from '../../model/payload.js';
+import type { SerializedValue } from '../../model/tasks/payload.js';
 import { decodeToJson, findHolders } from '../../shared/payload.js';
 import { countCharacters, measureJson } from './json-size.js';
 

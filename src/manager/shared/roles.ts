@@ -6,10 +6,15 @@
  */
 
 import type { TaskSnapshot } from '../../cluster/queries/views.js';
-import { HIDDEN } from '../../model/access.js';
+import { HIDDEN } from '../../model/access/credentials.js';
+import {
+  allows,
+  findDenial,
+  type RequiredRole,
+  type Rights,
+} from '../../model/access/permissions.js';
+import { inScope, scopeOf } from '../../model/access/scope.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
-import { allows, findDenial, type RequiredRole, type Rights } from '../../model/permissions.js';
-import { inScope, scopeOf } from '../../model/scope.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 

@@ -1,5 +1,5 @@
-import { MAX_JSON_DEPTH } from '../../model/model.js';
-import type { SerializedValue } from '../../model/payload.js';
+import { MAX_JSON_DEPTH } from '../../model/task.js';
+import type { SerializedValue } from '../../model/tasks/payload.js';
 import { acceptValue, limitedBytes } from '../../shared/payload.js';
 import { countCharacters, measureJson } from './json-size.js';
 

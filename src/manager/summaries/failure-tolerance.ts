@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
-import { type Connectivity, canHaveLeader } from '../members/links.js';
+import { type Connectivity, canHaveLeader } from '../membership/connectivity.js';
 import type { Replica } from '../replica/replica.js';
 
 /** A manager whose disk hangs or is full still answers heartbeats, but falls behind the log. */

@@ -1,7 +1,7 @@
 import { ALL_SERVICES, ALL_TASKS } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { toWallTime } from '../../model/dates.js';
-import { inScope, type Scope } from '../../model/scope.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 
 /**

@@ -1,10 +1,10 @@
-import { collectQueueNames, queueView } from '../../cluster/queries/queues.js';
+import { collectQueueNames, queueView } from '../../cluster/queries/queues/queues.js';
 import type { QueueEntry } from '../../cluster/state/entries.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/access/scope.js';
 import { isFailing, isFull } from '../../model/queue.js';
-import { burstOf, isQuota } from '../../model/rate.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { burstOf, isQuota } from '../../model/queues/rate-limit.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { QueueActivityView, QueueView } from '../../protocol/schemas/queues.js';

@@ -2,8 +2,8 @@
  * What the diffs and views of a service say about its secrets. Each version of a service *pins* the
  * version numbers of its secrets. Only names and those numbers are shown, and never a value.
  */
-import { listOutdatedSecrets } from '../../cluster/queries/secrets.js';
-import { isSame } from '../../cluster/queries/services.js';
+import { listOutdatedSecrets } from '../../cluster/queries/services/secrets.js';
+import { isSame } from '../../cluster/queries/services/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import {
   isSecretId,

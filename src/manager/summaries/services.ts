@@ -1,11 +1,9 @@
-import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
-import { findDraining } from '../../cluster/queries/draining.js';
-import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
+import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.js';
+import { findDraining } from '../../cluster/queries/services/draining.js';
+import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { isWithin, type Scope } from '../../model/access/scope.js';
 import { toWallTime } from '../../model/dates.js';
-import { summarizeError } from '../../model/error-text.js';
-import { isIncompatible } from '../../model/probation.js';
-import { isWithin, type Scope } from '../../model/scope.js';
 import {
   getVersion,
   type InstanceFailure,
@@ -13,11 +11,13 @@ import {
   type RolloutFailure,
   type Service,
 } from '../../model/service.js';
+import { isIncompatible } from '../../model/services/probation.js';
+import { summarizeError } from '../../model/tasks/error-text.js';
+import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import {
   ADVICE_FOR_GOOD_RELEASE,
   ADVICE_FOR_INCOMPATIBLE_RELEASE,
-} from '../../protocol/probation-text.js';
-import type { ServiceSummary } from '../../protocol/schemas/services.js';
+} from '../../protocol/text/probation.js';
 import { findObstacle } from '../../scheduler/services/obstacles.js';
 import type { Replica } from '../replica/replica.js';
 import { describeSecretFailure, listRotatedSecrets } from './secret-notes.js';

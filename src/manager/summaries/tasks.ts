@@ -1,5 +1,5 @@
 import type { ClusterState, TaskCounts } from '../../cluster/state/state.js';
-import { EVERYTHING, inScope, type Scope } from '../../model/scope.js';
+import { EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
 
 /**
  * How many tasks are in each state, in the queues of `scope`, or in all queues if it is undefined.

@@ -78,7 +78,10 @@ export interface CommandFingerprints {
   readonly restore: string;
 }
 
-/** Describes a backup whose successor had less than a tenth of its size (backups/collapses.ts). */
+/**
+ * Describes a backup whose successor had less than a tenth of its size
+ * (backups/shrunken-backups.ts).
+ */
 export interface Collapse {
   readonly backupId: string;
   readonly bytes: number;

@@ -1,7 +1,7 @@
 /* Backups and restores of volumes. cluster/commands/backups/volumes.ts describes how they work. */
 
 import type { NodeId, TaskId } from '../ids.js';
-import type { Task } from '../model.js';
+import type { Task } from '../task.js';
 import type { ClusterTime, WallTime } from '../time.js';
 import type { Collapse, Retention, StoredBackup } from './store.js';
 

@@ -1,5 +1,5 @@
 /** The settings of a queue, with one row for each setting (README.md). */
-import { formatExactDuration } from '../durations.js';
+import { formatExactDuration } from '../text/durations.js';
 import {
   defaultsOf,
   having,

@@ -1,8 +1,8 @@
 /** The options of a task. README.md says how to add one. */
 
-import { formatExactDuration } from '../durations.js';
 import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN, VOLUME_NAME_PATTERN } from '../ids.js';
-import { MAX_LEASE_DURATION_MS } from '../lease.js';
+import { MAX_LEASE_DURATION_MS } from '../tasks/lease.js';
+import { formatExactDuration } from '../text/durations.js';
 import {
   formatOptions,
   having,
@@ -157,7 +157,7 @@ const UNIQUE = object({
   }),
 });
 
-/** After a task has been submitted, only commands/update-task.ts changes these options. */
+/** After a task has been submitted, only commands/tasks/update.ts changes these options. */
 export const TASK_ROWS = {
   // The default queue is stored as an empty string, so read this option with `queueOf`.
   queue: option(id, {

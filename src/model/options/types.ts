@@ -4,9 +4,9 @@
  * `list(duration({ max: '1h' }), 8)` accepts `['90s']`, and stores `[90000]`.
  */
 
-import { formatExactDuration, toMilliseconds } from '../durations.js';
 import { ID_PATTERN } from '../ids.js';
 import { PREVIEW } from '../stability.js';
+import { formatExactDuration, toMilliseconds } from '../text/durations.js';
 import type { ClusterTime } from '../time.js';
 import {
   documentRow,

@@ -1,4 +1,4 @@
-import type { RequiredRole } from '../../model/permissions.js';
+import type { RequiredRole } from '../../model/access/permissions.js';
 
 /**
  * A route of the API. Paths appear only in this folder. The schemas of requests and responses are

@@ -1,9 +1,9 @@
 /** The schemas for tokens and certificates. */
 
 import { type Static, Type } from 'typebox';
-import { LEFTOVER_KINDS, LEFTOVER_MOMENTS, ROLES } from '../../model/access.js';
-import { HOST_GRANT_PATTERN } from '../../model/route.js';
-import { MAX_SCOPE_PATTERNS } from '../../model/scope.js';
+import { LEFTOVER_KINDS, LEFTOVER_MOMENTS, ROLES } from '../../model/access/credentials.js';
+import { MAX_SCOPE_PATTERNS } from '../../model/access/scope.js';
+import { HOST_GRANT_PATTERN } from '../../model/services/route.js';
 import { Closed, Duration, Id, Labels, QueuePatterns } from './common.js';
 
 const RoleSchema = Type.Enum([...ROLES]);

@@ -4,17 +4,17 @@
  */
 
 import { Type } from 'typebox';
+import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/access/scope.js';
 import {
   DEVICE_ID_PATTERN,
   DEVICE_KIND_PATTERN,
   ID_PATTERN,
   SECRET_NAME_PATTERN,
 } from '../../model/ids.js';
-import type { Resources } from '../../model/model.js';
 import { mapRows } from '../../model/options/option.js';
 import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.js';
 import { duration, gracePeriod, time } from '../../model/options/types.js';
-import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/scope.js';
+import type { Resources } from '../../model/task.js';
 import type { FieldPath } from '../errors.js';
 
 export const closed = { additionalProperties: false } as const;

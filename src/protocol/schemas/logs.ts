@@ -9,7 +9,7 @@ import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputSegments, outputBase64, outputTimes } = AttemptResultSchema.properties;
-/** The output in the format of a result: see NO_RESULT in model/model.ts. */
+/** The output in the format of a result: see NO_RESULT in model/task.ts. */
 const outputFields = { output, outputSegments, outputBase64, outputTimes };
 const sinceOffset = Type.Optional(
   Type.Integer({

@@ -1,11 +1,11 @@
 /** The schemas for nodes: what a worker declares and measures, and what users see. */
 
 import { type Static, Type } from 'typebox';
-import type { NodeUsage } from '../../model/node-usage.js';
+import type { NodeUsage } from '../../model/nodes/usage.js';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
 import { closed, DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema } from './common.js';
+import { HandlerRunTimeSchema } from './task-times.js';
 import { AttemptOutcomeSchema } from './tasks.js';
-import { HandlerRunTimeSchema } from './times.js';
 
 const Allowed = Type.Unsafe<readonly string[]>(
   Type.Array(Type.String({ maxLength: 4096 }), { maxItems: 10_000 }),

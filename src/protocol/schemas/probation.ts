@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { HANDLER_STATES } from '../../model/probation.js';
+import { HANDLER_STATES } from '../../model/services/probation.js';
 import { Nullable } from './common.js';
 
 const HandlerStateSchema = Type.Object({

@@ -1,9 +1,9 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
-import { omitTimeOptions } from '../../model/model.js';
 import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule.js';
 import { RUN_OUTCOMES } from '../../model/schedule.js';
 import { INTERNAL } from '../../model/stability.js';
+import { omitTimeOptions } from '../../model/task.js';
 import { Application, Closed } from './common.js';
 import { requestFields, viewFields } from './options.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';

@@ -6,8 +6,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
 import { ID_PATTERN, VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/image-volumes.js';
-import { IMAGE_PIN_PATTERN } from '../../model/local-images.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
 import {
   BEFORE_ROLLOUT_ROWS,
@@ -17,7 +15,6 @@ import {
   MAX_REPLICAS,
   SERVICE_ROWS,
 } from '../../model/options/service.js';
-import { MAX_ROUTE_HOSTS, PATH_PREFIX_PATTERN, ROUTE_HOST_PATTERN } from '../../model/route.js';
 import { MAX_REGISTRIES, MAX_SECRET_NAMES } from '../../model/secret.js';
 import {
   FAILURE_CAUSES,
@@ -28,6 +25,13 @@ import {
   ROLLOUT_STATES,
   SERVICE_ID_PATTERN,
 } from '../../model/service.js';
+import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/services/image-volumes.js';
+import { IMAGE_PIN_PATTERN } from '../../model/services/local-images.js';
+import {
+  MAX_ROUTE_HOSTS,
+  PATH_PREFIX_PATTERN,
+  ROUTE_HOST_PATTERN,
+} from '../../model/services/route.js';
 import { PREVIEW } from '../../model/stability.js';
 import { VolumeDefinitionSchema } from '../backups/volume-schemas.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';

@@ -8,26 +8,26 @@
  */
 
 import { type Static, Type } from 'typebox';
+import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { INTERNAL, PREVIEW } from '../../model/stability.js';
 import {
   MAX_CHECKPOINT_NAME_CHARS,
   MAX_ERROR_DETAILS_CHARS,
   VIEW_KINDS,
-} from '../../model/history.js';
-import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
+} from '../../model/steps/history.js';
+import { UNDO_STATES } from '../../model/steps/undo.js';
 import {
   ATTEMPT_OUTCOMES,
   CONDITIONS,
   type SerializedError,
   TASK_STATES,
   type TaskStatus,
-} from '../../model/model.js';
-import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
-import { MAX_TIME_MARKS } from '../../model/output-times.js';
-import { PARAMETER_PATTERN } from '../../model/parameters.js';
-import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
-import { INTERNAL, PREVIEW } from '../../model/stability.js';
-import { UNDO_STATES } from '../../model/undo.js';
+} from '../../model/task.js';
+import { KIND_FILTERS, TASK_KINDS } from '../../model/tasks/kind.js';
+import { MAX_TIME_MARKS } from '../../model/tasks/output-times.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
+import { PARAMETER_PATTERN } from '../../model/workflow-parameters.js';
 import {
   Closed,
   closed,

@@ -5,7 +5,7 @@ import {
   type AttemptUsage,
   UNAVAILABLE_USAGE,
   type UnavailableUsage,
-} from '../../model/task-usage.js';
+} from '../../model/tasks/usage.js';
 import { Id, Nullable, Query } from './common.js';
 
 const Amount = Type.Integer({ minimum: 0, maximum: 2 ** 40 });

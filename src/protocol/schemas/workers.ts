@@ -4,8 +4,10 @@
  */
 
 import { type Static, Type } from 'typebox';
-import type { ApplicationHosts } from '../../model/addresses.js';
-import { MAX_POSTPONE_MS, type StopCause } from '../../model/attempts.js';
+import type { KeyedRateLimit } from '../../model/queue.js';
+import type { RegistryUser } from '../../model/secret.js';
+import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
+import type { ApplicationHosts } from '../../model/services/addresses.js';
 import {
   APPENDED_KINDS,
   ENTRY_KINDS,
@@ -17,7 +19,7 @@ import {
   MAX_STEPS,
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
-} from '../../model/history.js';
+} from '../../model/steps/history.js';
 import type {
   ContainerRun,
   DeviceCounts,
@@ -25,12 +27,10 @@ import type {
   Resources,
   RunOptions,
   TaskSpecOptions,
-} from '../../model/model.js';
-import type { SerializedValue } from '../../model/payload.js';
-import type { KeyedRateLimit } from '../../model/queue.js';
-import type { RegistryUser } from '../../model/secret.js';
-import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
-import { MAX_REPORTED_ATTEMPTS } from '../../model/task-usage.js';
+} from '../../model/task.js';
+import { MAX_POSTPONE_MS, type StopCause } from '../../model/tasks/attempts.js';
+import type { SerializedValue } from '../../model/tasks/payload.js';
+import { MAX_REPORTED_ATTEMPTS } from '../../model/tasks/usage.js';
 import {
   type DeclaredVolume,
   MAX_LEFTOVERS,
@@ -193,7 +193,10 @@ const ChildSchema = Type.Unsafe<ChildRequest>(
 );
 
 export const HistoryIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 });
-/** A *history* records a handler's steps and waits. model/history.ts describes all these fields. */
+/**
+ * A *history* records a handler's steps and waits. model/steps/history.ts describes all these
+ * fields.
+ */
 const ENTRY_FIELDS = {
   name: Type.String({ maxLength: MAX_CHECKPOINT_NAME_CHARS }),
   /** When the handler made this call, it had seen only the entries below this index. */
@@ -403,9 +406,12 @@ export interface Assignment extends RunOptions {
   readonly maxStepAttempts?: number;
   /** Set if the previous attempt threw a RetryAfterError. */
   readonly followsRetryAfter?: boolean;
-  /** Set if a step that keeps failing must be left to the other version (model/probation.ts). */
+  /**
+   * Set if a step that keeps failing must be left to the other version
+   * (model/services/probation.ts).
+   */
   readonly onProbation?: boolean;
-  /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */
+  /** The rate limits of its queue and group, if any (worker/tasks/rate-guard.ts). */
   readonly rateLimits?: readonly KeyedRateLimit[];
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;

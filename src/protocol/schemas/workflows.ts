@@ -1,9 +1,9 @@
 /** The schemas for workflows, which are graphs of tasks, and for arrays of tasks. */
 
 import { type Static, Type } from 'typebox';
-import { FINISHED_STATES } from '../../model/model.js';
 import { PENDING_REASONS } from '../../model/queue.js';
 import { INTERNAL } from '../../model/stability.js';
+import { FINISHED_STATES } from '../../model/task.js';
 import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
 import { Closed, Id, Labels, Nullable } from './common.js';
 import { PAYLOAD_FIELDS } from './run.js';

@@ -6,7 +6,6 @@
 
 import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
 import type { Requirements } from '../../cluster/state/entries.js';
-import { dueAt } from '../../cluster/state/queue.js';
 import { isInPausedGroup } from '../../cluster/state/queues/groups.js';
 import { toClusterPause } from '../../cluster/state/queues/paused.js';
 import {
@@ -14,16 +13,17 @@ import {
   findStartBlocker,
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
+import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { findGrants } from '../../model/features.js';
-import { isJob } from '../../model/kind.js';
-import { NO_DEVICES, type Task } from '../../model/model.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.js';
 import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
-import { formatResume } from '../../protocol/queue-text.js';
+import { NO_DEVICES, type Task } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
+import { findGrants } from '../../model/worker-features.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
+import { formatResume } from '../../protocol/text/queues.js';
 import type { ExplainContext } from './context.js';
 import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.js';
 import {

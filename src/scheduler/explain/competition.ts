@@ -6,9 +6,9 @@
 
 import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
 import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.js';
-import { firstUngrouped } from '../../cluster/state/walk.js';
-import { isJob } from '../../model/kind.js';
-import type { Task } from '../../model/model.js';
+import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
+import type { Task } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { Scope } from '../nodes/node-index.js';

@@ -1,4 +1,4 @@
-import type { Task } from '../../model/model.js';
+import type { Task } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { Scheduler } from '../scheduler.js';

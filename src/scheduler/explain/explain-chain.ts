@@ -5,6 +5,7 @@
  * itself. A node is *held* while the graph keeps its task from starting.
  */
 
+import type { ClusterState } from '../../cluster/state/state.js';
 import {
   type GraphNode,
   getEdgeState,
@@ -12,11 +13,10 @@ import {
   isHeld,
   isOpenEdge,
   waitsForRetry,
-} from '../../cluster/state/graph-node.js';
-import type { ClusterState } from '../../cluster/state/state.js';
+} from '../../cluster/state/workflows/graph-node.js';
+import { partsOf } from '../../model/access/scope.js';
 import type { TaskId } from '../../model/ids.js';
-import type { Task } from '../../model/model.js';
-import { partsOf } from '../../model/scope.js';
+import type { Task } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 

@@ -3,13 +3,13 @@
  * outcome is decided, but its cancelled children have not stopped yet.
  */
 
-import { listOpenChildren } from '../../cluster/queries/history.js';
+import { listOpenChildren } from '../../cluster/queries/steps/history.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { describeWaits, FOREVER } from '../../model/history.js';
-import type { Task } from '../../model/model.js';
-import type { OpenWait } from '../../model/stored-history.js';
+import { describeWaits, FOREVER } from '../../model/steps/history.js';
+import type { OpenWait } from '../../model/steps/stored-history.js';
+import { hasUndoBegun } from '../../model/steps/undo.js';
+import type { Task } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasUndoBegun } from '../../model/undo.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 
 const MAX_LISTED = 10;

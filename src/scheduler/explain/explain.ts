@@ -8,16 +8,16 @@
  *   pending-summary.ts and advice.ts draw their conclusions.
  */
 
-import { canEverFit } from '../../cluster/state/fit.js';
+import { canEverFit } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { formatDuration } from '../../model/durations.js';
-import { describeUnusedSignals } from '../../model/history.js';
-import { isJob } from '../../model/kind.js';
-import type { Task } from '../../model/model.js';
-import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
 import { queueOf } from '../../model/queue.js';
+import { describeUnusedSignals } from '../../model/steps/history.js';
+import type { Task } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
+import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/tasks/preemption.js';
+import { formatDuration } from '../../model/text/durations.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { listReservedAgainst, listReservedCapacity } from '../room/reserved-capacity.js';
+import { listReservedAgainst, listReservedCapacity } from '../capacity/reserved-capacity.js';
 import { advise, adviseOnPriority } from './advice.js';
 import { findCompetition } from './competition.js';
 import { DEFAULT_CONTEXT, type ExplainContext } from './context.js';

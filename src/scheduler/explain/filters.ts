@@ -1,7 +1,7 @@
 /*
  * Puts into words why one node cannot run a task, as in "needs 4 cores, 1 free of 8: busy with
- * other tasks". The checks themselves are NODE_CHECKS in cluster/state/fit.ts. This file has a text
- * for each check, and for each kind of reserved room.
+ * other tasks". The checks themselves are NODE_CHECKS in cluster/state/nodes/placement.ts. This
+ * file has a text for each check, and for each kind of reserved room.
  */
 
 import type { Requirements } from '../../cluster/state/entries.js';
@@ -16,19 +16,19 @@ import {
   listUnsetSecrets,
   NODE_CHECKS,
   satisfies,
-} from '../../cluster/state/fit.js';
+} from '../../cluster/state/nodes/placement.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
-import { findOwnWorkerNeed } from '../../model/features.js';
-import { invariant } from '../../model/invariant.js';
-import { isJob } from '../../model/kind.js';
-import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
-import { DEVICE_PREFIX } from '../../model/places.js';
+import { findOutOfScope, toScope } from '../../model/access/scope.js';
 import { queueOf } from '../../model/queue.js';
-import { findOutOfScope, toScope } from '../../model/scope.js';
 import { describeUnset } from '../../model/secret.js';
 import { parsePortKind } from '../../model/service.js';
+import { DEVICE_PREFIX } from '../../model/services/replica-places.js';
+import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { ReservedCapacity } from '../room/reserved-capacity.js';
+import { invariant } from '../../model/util/invariant.js';
+import { findOwnWorkerNeed } from '../../model/worker-features.js';
+import type { ReservedCapacity } from '../capacity/reserved-capacity.js';
 
 /**
  * Why a node cannot run a task. A reason whose name ends in `Busy` goes away when other tasks end.

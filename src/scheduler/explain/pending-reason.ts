@@ -1,4 +1,4 @@
-import { getNodeReason } from '../../cluster/queries/avoid.js';
+import { getNodeReason } from '../../cluster/queries/nodes/avoidance.js';
 import { canEverRun } from '../../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';

@@ -4,18 +4,18 @@
  * holds it back. 2 nodes of 3 could run it now."
  */
 
-import { nextDeadline } from '../../cluster/state/deadlines.js';
-import { dueAt } from '../../cluster/state/queue.js';
 import { toClusterPause } from '../../cluster/state/queues/paused.js';
 import {
   findSpentQuota,
   findStartBlocker,
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
+import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { getShownLimit } from '../../model/attempts.js';
-import type { Task } from '../../model/model.js';
+import { nextDeadline } from '../../cluster/state/tasks/deadlines.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import type { Task } from '../../model/task.js';
+import { getShownLimit } from '../../model/tasks/attempts.js';
 import type { ExplainContext } from './context.js';
 import { formatDevices } from './filters.js';
 import {

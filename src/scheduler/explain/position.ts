@@ -24,8 +24,8 @@ import {
   ranksFirst,
   urgentFirst,
 } from '../../cluster/state/queues/groups.js';
-import { countBefore, firstUngrouped } from '../../cluster/state/walk.js';
-import { groupSeqOf, placeOf, type Task } from '../../model/model.js';
+import { countBefore, firstUngrouped } from '../../cluster/state/queues/start-order.js';
+import { groupSeqOf, placeOf, type Task } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
 
 /**

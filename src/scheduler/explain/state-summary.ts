@@ -1,9 +1,14 @@
 /* Says in a sentence or two what a task is doing now, or how it has ended. */
 
-import { getShownLimit, getStopCause, isStuck, type StopCause } from '../../model/attempts.js';
-import { formatDuration } from '../../model/durations.js';
-import type { Task } from '../../model/model.js';
-import { describeUndoState, getUndoState } from '../../model/undo.js';
+import { describeUndoState, getUndoState } from '../../model/steps/undo.js';
+import type { Task } from '../../model/task.js';
+import {
+  getShownLimit,
+  getStopCause,
+  isStuck,
+  type StopCause,
+} from '../../model/tasks/attempts.js';
+import { formatDuration } from '../../model/text/durations.js';
 import { formatReason } from './wording.js';
 
 const STOP_CAUSES: Record<StopCause, string> = {

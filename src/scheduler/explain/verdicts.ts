@@ -4,13 +4,16 @@
  * means that no worker has the task's handler.
  */
 
-import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
-import { findRolloutExclusion, type RolloutExclusion } from '../../cluster/queries/probation.js';
+import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/nodes/avoidance.js';
+import {
+  findRolloutExclusion,
+  type RolloutExclusion,
+} from '../../cluster/queries/services/probation.js';
 import type { Requirements } from '../../cluster/state/entries.js';
-import { listMissingFiles } from '../../cluster/state/fit.js';
+import { listMissingFiles } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { needsNewerWorker } from '../../model/features.js';
-import { listReservedAgainst } from '../room/reserved-capacity.js';
+import { needsNewerWorker } from '../../model/worker-features.js';
+import { listReservedAgainst } from '../capacity/reserved-capacity.js';
 import type { ExplainContext } from './context.js';
 import {
   describeReservedCapacity,

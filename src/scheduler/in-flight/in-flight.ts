@@ -33,13 +33,13 @@ import type {
   Requirements,
   TaskEntry,
 } from '../../cluster/state/entries.js';
-import { addUsage, createLoad, isIdle } from '../../cluster/state/fit.js';
-import { anyPlaceable } from '../../cluster/state/queue.js';
+import { addUsage, createLoad, isIdle } from '../../cluster/state/nodes/placement.js';
+import { anyPlaceable } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { TransientMap } from '../../cluster/state/transient-map.js';
+import { TransientMap } from '../../cluster/state/util/transient-map.js';
 import type { AssignedPair, Command } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/model.js';
+import type { TaskSpec } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { WaitingTask } from './new-tasks.js';
 import { type KnownEffects, type Prediction, Predictor } from './predictor.js';

@@ -5,9 +5,9 @@
  */
 
 import type { Requirements } from '../../cluster/state/entries.js';
-import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../../model/model.js';
+import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../../model/task.js';
 
 /**
  * The part of a pending task that a plan uses. `queuedSeq` numbers tasks in order of submission.

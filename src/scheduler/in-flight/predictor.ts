@@ -8,17 +8,17 @@
  * a contested unique key. Giving up is always safe, and only delays the next tasks by a commit.
  */
 
-import { withQueueDefaults } from '../../cluster/commands/queue-defaults.js';
+import { withQueueDefaults } from '../../cluster/commands/queues/defaults.js';
 import type { TaskEntry } from '../../cluster/state/entries.js';
-import { findQueue, isInOrderedGroup } from '../../cluster/state/queues/queue-table.js';
+import { findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { scopedKey } from '../../cluster/state/unique-keys.js';
-import { getStopCause } from '../../model/attempts.js';
+import { scopedKey } from '../../cluster/state/tasks/unique-keys.js';
 import type { Command, CommandOf } from '../../model/command.js';
 import type { Epoch, TaskId } from '../../model/ids.js';
-import { isJob } from '../../model/kind.js';
-import type { TaskSpec } from '../../model/model.js';
 import { schedulingQueueOf } from '../../model/queue.js';
+import type { TaskSpec } from '../../model/task.js';
+import { getStopCause } from '../../model/tasks/attempts.js';
+import { isJob } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import { nextChangeAt } from '../timers.js';
 import { toWaiting, type WaitingTask } from './new-tasks.js';

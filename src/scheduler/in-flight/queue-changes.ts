@@ -7,12 +7,12 @@
 
 import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.js';
 import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.js';
-import { fairSlots } from '../../cluster/state/queues/queue-table.js';
+import { fairSlots } from '../../cluster/state/queues/table.js';
 import type { TaskId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/model.js';
-import { getOrCreate } from '../../model/multimap.js';
 import { schedulingQueueOf } from '../../model/queue.js';
+import type { TaskSpec } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */
 export interface UsageChange {

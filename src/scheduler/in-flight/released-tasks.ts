@@ -4,13 +4,13 @@
  * the graph of dependencies, an *edge* leads from the waiting task B to its *target* A.
  */
 
-import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph-node.js';
-import { dueAt } from '../../cluster/state/queue.js';
+import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { scopedKey } from '../../cluster/state/unique-keys.js';
+import { scopedKey } from '../../cluster/state/tasks/unique-keys.js';
+import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/workflows/graph-node.js';
 import type { TaskId } from '../../model/ids.js';
-import { isJob } from '../../model/kind.js';
-import type { Task } from '../../model/model.js';
+import type { Task } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
 
 /** Limits the work for one batch. */
 const MAX_EDGES = 4096;

@@ -6,7 +6,7 @@
  */
 
 import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
-import { countDevices } from '../../cluster/state/fit.js';
+import { countDevices } from '../../cluster/state/nodes/placement.js';
 import { Branch, MaxTree } from './max-tree.js';
 
 /**
@@ -53,8 +53,8 @@ export interface IndexedNode {
   /** A new registration makes a new IndexedNode. */
   readonly session: number;
   /**
-   * A key `label=value` for each of the node's labels and handlers (state/labels.ts), and the key
-   * '', which all nodes have.
+   * A key `label=value` for each of the node's labels and handlers (state/nodes/label-index.ts),
+   * and the key '', which all nodes have.
    */
   readonly keys: readonly string[];
   readonly values: NodeValues;

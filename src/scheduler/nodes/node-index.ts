@@ -12,8 +12,14 @@
  */
 
 import { pickFields } from '../../cluster/codec/fields.js';
-import { isPausedFor } from '../../cluster/queries/avoid.js';
+import { isPausedFor } from '../../cluster/queries/nodes/avoidance.js';
 import type { NodeEntry, NodeLoad, Requirements } from '../../cluster/state/entries.js';
+import {
+  findNodes,
+  indexedPairs,
+  narrowestSelector,
+  selectNode,
+} from '../../cluster/state/nodes/label-index.js';
 import {
   addLoad,
   addUsage,
@@ -23,22 +29,16 @@ import {
   createLoad,
   hasReleased,
   isSuitable,
-} from '../../cluster/state/fit.js';
-import {
-  findNodes,
-  indexedPairs,
-  narrowestSelector,
-  selectNode,
-} from '../../cluster/state/labels.js';
-import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
+} from '../../cluster/state/nodes/placement.js';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { toRunKind } from '../../model/features.js';
 import type { NodeId } from '../../model/ids.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
-import { isJob } from '../../model/kind.js';
-import { type Constraint, NO_DEVICES } from '../../model/model.js';
-import { getOrCreate } from '../../model/multimap.js';
 import { NODE_SPEC } from '../../model/node.js';
+import { type Constraint, NO_DEVICES } from '../../model/task.js';
+import { isJob } from '../../model/tasks/kind.js';
+import { getOrCreate } from '../../model/util/multimap.js';
+import { toRunKind } from '../../model/worker-features.js';
 import { Branch } from './max-tree.js';
 import {
   CPU,
@@ -116,7 +116,8 @@ export interface NodeQuery {
 
 /**
  * Finds nodes without a scan. It only narrows the search: every node that it returns has passed the
- * checks of state/fit.ts. PERF: a search takes O(groups x log nodes), a change O(log nodes).
+ * checks of state/nodes/placement.ts. PERF: a search takes O(groups x log nodes), a change O(log
+ * nodes).
  */
 export class NodeIndex {
   /** Increases whenever a node gains capacity. */

@@ -21,7 +21,7 @@
  */
 
 import type { Requirements } from '../../cluster/state/entries.js';
-import { NO_DEVICES } from '../../model/model.js';
+import { NO_DEVICES } from '../../model/task.js';
 import {
   CPU,
   type IndexedNode,

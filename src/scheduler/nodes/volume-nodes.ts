@@ -10,19 +10,19 @@
  * 4. The node has fewer volumes.
  */
 
-import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services.js';
+import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services/services.js';
 import { findCopy, hasForeign } from '../../cluster/queries/volumes.js';
 import type { NodeLoad, Requirements, SchedulingClass } from '../../cluster/state/entries.js';
-import { addUsage, canPlace } from '../../cluster/state/fit.js';
-import { sumInstances } from '../../cluster/state/kept-room.js';
+import { addUsage, canPlace } from '../../cluster/state/nodes/placement.js';
+import { sumInstances } from '../../cluster/state/services/reserved-room.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import { inScope, scopeOf } from '../../model/access/scope.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
-import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../../model/model.js';
-import { addToSum } from '../../model/multimap.js';
-import { isLow, type NodeUsage } from '../../model/node-usage.js';
-import { inScope, scopeOf } from '../../model/scope.js';
+import { isLow, type NodeUsage } from '../../model/nodes/usage.js';
 import { getDataNodeIds, getVersion, type Service } from '../../model/service.js';
-import { createSpec, withOptions } from '../../model/spec.js';
+import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../../model/task.js';
+import { createSpec, withOptions } from '../../model/tasks/spec.js';
+import { addToSum } from '../../model/util/multimap.js';
 
 /** A service, or a class of due jobs with the same requirements, that mounts volumes. */
 export type Writer = ServiceWriter | JobWriter;

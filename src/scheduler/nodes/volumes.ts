@@ -6,24 +6,24 @@
  *
  * - A service first gets a *place* on the best node, which reserves room for a replica. The volume
  *   is created when that room is free.
- * - A job is listed as a *first writer* (first-writers.ts), and waits for its *turn* like any other
- *   task. The scheduler then reserves room on some node, and the volume is created there.
+ * - A job is listed as a *first writer* (new-volume-jobs.ts), and waits for its *turn* like any
+ *   other task. The scheduler then reserves room on some node, and the volume is created there.
  *
  * A task is placed only when its volumes exist, so no data is lost if a creation fails.
  * Reasons: docs/decisions/services.md#places.
  */
 
-import { needsOnlyRoom } from '../../cluster/queries/preemption.js';
+import { needsOnlyRoom } from '../../cluster/queries/tasks/preemption.js';
 import { mounts } from '../../cluster/queries/volumes.js';
 import type { Requirements, SchedulingClass } from '../../cluster/state/entries.js';
+import { firstWaiting } from '../../cluster/state/queues/start-order.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { firstWaiting } from '../../cluster/state/walk.js';
 import type { CommandOf } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
 import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';
 import { MAX_VOLUMES, type Volume, volumesOf } from '../../model/volume.js';
-import type { FirstWriters } from '../room/first-writers.js';
-import type { Preemptions } from '../room/preemptions.js';
+import type { FirstWriters } from '../capacity/new-volume-jobs.js';
+import type { Preemptions } from '../capacity/preemptions.js';
 import { NO_CHANGE } from '../services/reconcile.js';
 import {
   hasRoom,

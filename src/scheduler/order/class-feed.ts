@@ -10,11 +10,11 @@
  */
 
 import type { Requirements, SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
-import { Heap } from '../../cluster/state/heap.js';
 import { ranksFirst } from '../../cluster/state/queues/groups.js';
+import { Heap } from '../../cluster/state/util/heap.js';
 import { schedulingQueueOf } from '../../model/queue.js';
+import type { Reservations } from '../capacity/reservations.js';
 import { type NodeIndex, withResources } from '../nodes/node-index.js';
-import type { Reservations } from '../room/reservations.js';
 import {
   type Bucket,
   type ClassBranch,

@@ -24,12 +24,12 @@
  */
 
 import type { SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
-import { narrowestSelector, selectNode } from '../../cluster/state/labels.js';
+import { narrowestSelector, selectNode } from '../../cluster/state/nodes/label-index.js';
+import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { StickyMap } from '../../cluster/state/sticky-map.js';
-import { firstUngrouped } from '../../cluster/state/walk.js';
-import { placeOf } from '../../model/model.js';
-import { addTo, deleteFrom } from '../../model/multimap.js';
+import { StickyMap } from '../../cluster/state/util/sticky-map.js';
+import { placeOf } from '../../model/task.js';
+import { addTo, deleteFrom } from '../../model/util/multimap.js';
 import { Branch, MaxTree, refresh } from '../nodes/max-tree.js';
 import type { IndexedNode } from '../nodes/node-group.js';
 import { NO_VERSION, type NodeIndex, type Scope } from '../nodes/node-index.js';

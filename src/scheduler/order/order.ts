@@ -41,7 +41,6 @@ import type {
   TaskEntry,
   TurnRank,
 } from '../../cluster/state/entries.js';
-import { Heap, setHeapIndex } from '../../cluster/state/heap.js';
 import {
   findHalt,
   newcomerTurn,
@@ -50,20 +49,21 @@ import {
   urgentFirst,
 } from '../../cluster/state/queues/groups.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
-import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/queue-table.js';
+import { ungroupedTasks } from '../../cluster/state/queues/start-order.js';
+import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { ungroupedTasks } from '../../cluster/state/walk.js';
+import { Heap, setHeapIndex } from '../../cluster/state/util/heap.js';
 import type { TaskId } from '../../model/ids.js';
-import { placeOf, type TaskSpec } from '../../model/model.js';
-import { groupBy } from '../../model/multimap.js';
 import {
   getGroupLimits,
   QUEUE_SETTINGS,
   type QueueSettings,
   schedulingQueueOf,
 } from '../../model/queue.js';
-import { countAllowed } from '../../model/rate.js';
+import { countAllowed } from '../../model/queues/rate-limit.js';
+import { placeOf, type TaskSpec } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
+import { groupBy } from '../../model/util/multimap.js';
 import type { InFlight } from '../in-flight/in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.js';
 import {

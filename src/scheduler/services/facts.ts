@@ -12,8 +12,8 @@
  *   replicas needs a node of its own, and stays on the node that has its data.
  */
 
-import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
-import { findDraining, isSlowToStop } from '../../cluster/queries/draining.js';
+import { hasOutdatedReference } from '../../cluster/queries/services/addresses.js';
+import { findDraining, isSlowToStop } from '../../cluster/queries/services/draining.js';
 import {
   awaitsAdoption,
   countDesired,
@@ -26,11 +26,9 @@ import {
   isLeaving,
   type ObservedInstance,
   observeAll,
-} from '../../cluster/queries/services.js';
+} from '../../cluster/queries/services/services.js';
 import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/model.js';
-import { getOrCreate } from '../../model/multimap.js';
 import {
   findFallback,
   getVersion,
@@ -40,7 +38,9 @@ import {
   toInstanceSpec,
   withoutSurge,
 } from '../../model/service.js';
-import { Room } from './room.js';
+import type { TaskSpec } from '../../model/task.js';
+import { getOrCreate } from '../../model/util/multimap.js';
+import { Room } from './free-capacity.js';
 import { fitInstances, type ServiceContext } from './spread.js';
 
 /** An instance that has been pending for this long is assumed to lack room. */
@@ -67,7 +67,7 @@ export class ServiceFacts {
   readonly instances: readonly ObservedInstance[];
   /** The instances on lost nodes that no longer count as replicas. They may still be running. */
   readonly lost: readonly ObservedInstance[];
-  /** The stopping instances for which a rollout does not wait (queries/draining.ts). */
+  /** The stopping instances for which a rollout does not wait (queries/services/draining.ts). */
   readonly draining: ReadonlySet<ObservedInstance>;
   /**
    * Whether the desired version, or any version that still has an instance, is a single writer. If

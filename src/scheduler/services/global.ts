@@ -16,12 +16,12 @@ import {
   isExempt,
   isLeaving,
   type ObservedInstance,
-} from '../../cluster/queries/services.js';
-import { matches } from '../../cluster/state/fit.js';
+} from '../../cluster/queries/services/services.js';
+import { matches } from '../../cluster/state/nodes/placement.js';
 import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
-import { groupBy } from '../../model/multimap.js';
 import type { ServiceVersion } from '../../model/service.js';
+import { groupBy } from '../../model/util/multimap.js';
 import {
   findVersionToKeep,
   keepOldVersion,

@@ -1,16 +1,22 @@
 /*
  * Tells a user why a service is not running as desired, as in "no ready node can run version 2: on
  * n1, its worker needs --allow container". `findObstacle` gathers the facts, and then runs a list
- * of small checks. The first check that finds an obstacle supplies the text. facts.ts and places.ts
- * explain the terms.
+ * of small checks. The first check that finds an obstacle supplies the text. facts.ts and
+ * replica-places.ts explain the terms.
  */
 
-import { findApplicationMove } from '../../cluster/queries/application-node.js';
-import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
-import { findDraining } from '../../cluster/queries/draining.js';
-import { adviseOnWaiting, listWaitingServices } from '../../cluster/queries/migration-needs.js';
-import { describeRolloutGate, findBeforeRollout } from '../../cluster/queries/rollout-gates.js';
-import { listLostPins } from '../../cluster/queries/secrets.js';
+import {
+  adviseOnWaiting,
+  listWaitingServices,
+} from '../../cluster/queries/deployments/migration-order.js';
+import { findApplicationMove } from '../../cluster/queries/deployments/single-node.js';
+import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.js';
+import { findDraining } from '../../cluster/queries/services/draining.js';
+import {
+  describeRolloutGate,
+  findBeforeRollout,
+} from '../../cluster/queries/services/rollout-gates.js';
+import { listLostPins } from '../../cluster/queries/services/secrets.js';
 import {
   findEligibleNodes,
   findMissingFlag,
@@ -20,16 +26,15 @@ import {
   isLeaving,
   type ObservedInstance,
   observeAll,
-} from '../../cluster/queries/services.js';
-import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
+} from '../../cluster/queries/services/services.js';
+import { findAwaitedMember } from '../../cluster/queries/services/update-groups.js';
 import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
-import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/fit.js';
+import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
+import { inScope, type Scope, scopeOf } from '../../model/access/scope.js';
 import type { NodeId } from '../../model/ids.js';
-import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/model.js';
-import { inScope, type Scope, scopeOf } from '../../model/scope.js';
 import { describeUnset } from '../../model/secret.js';
 import {
   findSingleWriterMount,
@@ -38,9 +43,10 @@ import {
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
-import { withOptions } from '../../model/spec.js';
+import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/task.js';
+import { withOptions } from '../../model/tasks/spec.js';
 import { findObstacles } from '../explain/filters.js';
-import { Room } from './room.js';
+import { Room } from './free-capacity.js';
 
 /**
  * A pending instance counts as blocked only after this long, because every new instance is briefly

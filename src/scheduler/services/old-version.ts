@@ -17,15 +17,14 @@
  * Reasons: docs/decisions/services.md#old-successors.
  */
 
-import { findCrashLoop } from '../../cluster/queries/crash-loops.js';
-import { keepsFailing } from '../../cluster/queries/places.js';
-import { isKeptForProbation } from '../../cluster/queries/probation.js';
-import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { findCrashLoop } from '../../cluster/queries/services/crash-loops.js';
+import { isKeptForProbation } from '../../cluster/queries/services/probation.js';
+import { keepsFailing } from '../../cluster/queries/services/replica-places.js';
+import type { ObservedInstance } from '../../cluster/queries/services/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
-import { fitsLoad } from '../../cluster/state/fit.js';
+import { fitsLoad } from '../../cluster/state/nodes/placement.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
-import { must } from '../../model/invariant.js';
 import {
   mustRunAlone,
   type Place,
@@ -33,6 +32,7 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
+import { must } from '../../model/util/invariant.js';
 import { createSpread } from './placer.js';
 import type { Plan } from './plan.js';
 import { fitInstances } from './spread.js';

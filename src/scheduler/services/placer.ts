@@ -13,21 +13,21 @@
  * waits for one particular node, or it takes the first room that the scheduler finds.
  */
 
-import { keepsFailing } from '../../cluster/queries/places.js';
-import { isLeaving, type ObservedInstance } from '../../cluster/queries/services.js';
+import { keepsFailing } from '../../cluster/queries/services/replica-places.js';
+import { isLeaving, type ObservedInstance } from '../../cluster/queries/services/services.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
-import { groupBy } from '../../model/multimap.js';
 import {
   getDataNodeIds,
   isSingleWriter,
   type Place,
   type ServiceVersion,
 } from '../../model/service.js';
+import { groupBy } from '../../model/util/multimap.js';
 import { PATIENCE_MS } from './facts.js';
+import { hasStaticPort } from './free-capacity.js';
 import type { Plan } from './plan.js';
-import { hasStaticPort } from './room.js';
 import { Spread } from './spread.js';
 
 /** An instance that is still pending on its chosen node after this long may be placed again. */

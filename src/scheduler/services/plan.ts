@@ -9,12 +9,18 @@
  * instances that remain after the stops that the plan has accepted.
  */
 
-import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
-import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
-import { isKeptForProbation } from '../../cluster/queries/probation.js';
-import { hasUnsuitableNode, type ObservedInstance } from '../../cluster/queries/services.js';
-import { findOutgoingSubmitter, isOnStandby } from '../../cluster/queries/standby-workers.js';
-import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
+import { hasOutdatedReference } from '../../cluster/queries/services/addresses.js';
+import { listUncheckedNodes } from '../../cluster/queries/services/preflights.js';
+import { isKeptForProbation } from '../../cluster/queries/services/probation.js';
+import {
+  hasUnsuitableNode,
+  type ObservedInstance,
+} from '../../cluster/queries/services/services.js';
+import {
+  findOutgoingSubmitter,
+  isOnStandby,
+} from '../../cluster/queries/services/standby-workers.js';
+import { findAwaitedMember } from '../../cluster/queries/services/update-groups.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';

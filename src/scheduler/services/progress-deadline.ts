@@ -4,29 +4,29 @@
  * rollout is not overdue while it waits for something that has a deadline of its own.
  */
 
-import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
-import { isPreflightRunning } from '../../cluster/queries/preflights.js';
-import { listPrunedInTheWay } from '../../cluster/queries/pruned-services.js';
+import { listPrunedInTheWay } from '../../cluster/queries/deployments/pruned-services.js';
+import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.js';
+import { isPreflightRunning } from '../../cluster/queries/services/preflights.js';
 import {
   findAwaitedService,
   findBeforeRollout,
   isInCycle,
   waitsForDeployment,
-} from '../../cluster/queries/rollout-gates.js';
-import type { ObservedInstance } from '../../cluster/queries/services.js';
-import { listPossibleSubmitters } from '../../cluster/queries/standby-workers.js';
-import { listOtherMembers } from '../../cluster/queries/update-groups.js';
-import { formatExactDuration } from '../../model/durations.js';
-import { getLatestWaitEnd } from '../../model/probation.js';
+} from '../../cluster/queries/services/rollout-gates.js';
+import type { ObservedInstance } from '../../cluster/queries/services/services.js';
+import { listPossibleSubmitters } from '../../cluster/queries/services/standby-workers.js';
+import { listOtherMembers } from '../../cluster/queries/services/update-groups.js';
 import {
   findCurrentProbation,
   getVersion,
   isRollingOut,
   type Service,
 } from '../../model/service.js';
+import { getLatestWaitEnd } from '../../model/services/probation.js';
+import { formatExactDuration } from '../../model/text/durations.js';
 import { ServiceFacts } from './facts.js';
+import { Room } from './free-capacity.js';
 import { findObstacle } from './obstacles.js';
-import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
 
 /**

@@ -12,20 +12,19 @@
  * Rules: docs/guides/services.md.
  */
 
-import { followReferences } from '../../cluster/queries/addresses.js';
-import { findApplicationMove } from '../../cluster/queries/application-node.js';
-import { isAboutToReturn } from '../../cluster/queries/deployments.js';
-import { findPlaces } from '../../cluster/queries/places.js';
+import { isAboutToReturn } from '../../cluster/queries/deployments/deployments.js';
+import { findApplicationMove } from '../../cluster/queries/deployments/single-node.js';
+import { followReferences } from '../../cluster/queries/services/addresses.js';
+import { findPlaces } from '../../cluster/queries/services/replica-places.js';
 import {
   findBeforeRollout,
   findFailedDependency,
   findGateAction,
   findLostBeforeRollout,
   findPreflightChange,
-} from '../../cluster/queries/rollout-gates.js';
-import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
+} from '../../cluster/queries/services/rollout-gates.js';
+import { isSame, type ObservedInstance } from '../../cluster/queries/services/services.js';
 import type { NodeId } from '../../model/ids.js';
-import { findVerdict } from '../../model/probation.js';
 import {
   asRunning,
   findCurrentProbation,
@@ -33,10 +32,11 @@ import {
   type Service,
   type ServiceChange,
 } from '../../model/service.js';
+import { findVerdict } from '../../model/services/probation.js';
 import { planGlobal } from './global.js';
-import { planPlaces } from './places.js';
 import { Plan } from './plan.js';
 import { describeOverdue, isGateOverdue, isOverdue } from './progress-deadline.js';
+import { planPlaces } from './replica-places.js';
 import { planReplicated } from './replicated.js';
 import type { ServiceContext } from './spread.js';
 import { replaceUnhealthy, stopUnhealthy } from './unhealthy.js';

@@ -26,8 +26,8 @@
  *   before its replacement starts.
  * - A healthy outdated instance is stopped only if its replacement is serving, or will have room.
  * - No start takes the number of instances above `replicas + maxSurge`. Instances that are stopping
- *   count towards that number until they are *draining* (queries/draining.ts). Instances that must
- *   leave their node do not count, unless they stop before their replacement starts.
+ *   count towards that number until they are *draining* (queries/services/draining.ts). Instances
+ *   that must leave their node do not count, unless they stop before their replacement starts.
  * - An instance of an exclusive service never exists beside another instance, and a single writer
  *   returns to the node that has its data.
  *
@@ -36,7 +36,7 @@
  * chooses the nodes. facts.ts explains the terms. Rules: docs/reference/service-rules.md.
  */
 
-import { type ObservedInstance, wasStable } from '../../cluster/queries/services.js';
+import { type ObservedInstance, wasStable } from '../../cluster/queries/services/services.js';
 import type { NodeId } from '../../model/ids.js';
 import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.js';
 import {

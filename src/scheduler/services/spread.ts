@@ -7,19 +7,28 @@
  * A *private dependency* is a service that an instance can reach only on its own node.
  */
 
-import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
-import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services.js';
+import {
+  isPlacedOn,
+  listPrivateDependencies,
+} from '../../cluster/queries/services/private-dependencies.js';
+import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
-import { addUsage, canPlace, copyLoad, fitsLoad, getLabel } from '../../cluster/state/fit.js';
+import {
+  addUsage,
+  canPlace,
+  copyLoad,
+  fitsLoad,
+  getLabel,
+} from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/model.js';
 import {
   type Place,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
+import type { TaskSpec } from '../../model/task.js';
 
 /** The state, and what else the leader knows, for one pass over the services. */
 export interface ServiceContext {

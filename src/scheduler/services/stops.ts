@@ -7,12 +7,12 @@
  * replacement, so it can be stopped whether or not there is room.
  */
 
-import { getRole } from '../../cluster/queries/probation.js';
-import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { getRole } from '../../cluster/queries/services/probation.js';
+import type { ObservedInstance } from '../../cluster/queries/services/services.js';
 import type { NodeId } from '../../model/ids.js';
+import { Room } from './free-capacity.js';
 import { createSpread } from './placer.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
-import { Room } from './room.js';
 import type { Spread } from './spread.js';
 import type { Targets } from './targets.js';
 

@@ -8,7 +8,7 @@
  *   The new version is then *hopeless*, and all five old instances are kept.
  */
 
-import { findOpenNodes, fitsLater } from '../../cluster/queries/services.js';
+import { findOpenNodes, fitsLater } from '../../cluster/queries/services/services.js';
 import { isSingleWriter, type ServiceVersion } from '../../model/service.js';
 import { isExclusive } from './facts.js';
 import type { Plan } from './plan.js';

@@ -5,7 +5,7 @@
  * serves, or once it has been unhealthy for `healthyDeadline` and no other restart is under way.
  */
 
-import type { ObservedInstance } from '../../cluster/queries/services.js';
+import type { ObservedInstance } from '../../cluster/queries/services/services.js';
 import type { Plan } from './plan.js';
 
 export function stopUnhealthy(plan: Plan, observed: ObservedInstance): void {

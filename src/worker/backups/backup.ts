@@ -5,7 +5,7 @@
 import { createGzip } from 'node:zlib';
 import { encrypt } from '../../backups/age.js';
 import type { DumpCommands } from '../../model/backups/volumes.js';
-import { must } from '../../model/invariant.js';
+import { must } from '../../model/util/invariant.js';
 import { isSameVolume, type VolumeRef } from '../../model/volume.js';
 import type { StepResults } from '../../protocol/backups/volume-steps.js';
 import { pause } from '../../shared/clock.js';

@@ -8,7 +8,7 @@
  */
 import type { VolumeRef } from '../../model/volume.js';
 import type { CommandOutput, RunningCommand } from '../executors/command.js';
-import { SecretMask } from '../executors/mask.js';
+import { SecretMask } from '../executors/secret-mask.js';
 import type { InstanceAttempt } from '../services/instance.js';
 import type { VolumeTaskContext } from './context.js';
 

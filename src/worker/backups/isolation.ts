@@ -9,8 +9,8 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { opendir, realpath, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isWithin } from '../../cluster/queries/services.js';
-import type { ContainerRun } from '../../model/model.js';
+import { isWithin } from '../../cluster/queries/services/services.js';
+import type { ContainerRun } from '../../model/task.js';
 import { toVolumeReference } from '../../model/volume.js';
 import type { Loader } from '../../protocol/backups/volume-steps.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';

@@ -5,7 +5,7 @@
  */
 import { opendir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { must } from '../../model/invariant.js';
+import { must } from '../../model/util/invariant.js';
 import { toVolumeReference } from '../../model/volume.js';
 import type { Loader } from '../../protocol/backups/volume-steps.js';
 import { loadDump } from './commands.js';

@@ -6,7 +6,7 @@
  * dumps that data, and compares the dump's size with the backup's size.
  */
 
-import { must } from '../../model/invariant.js';
+import { must } from '../../model/util/invariant.js';
 import type { DumpCheck, Loader } from '../../protocol/backups/volume-steps.js';
 import { pause } from '../../shared/clock.js';
 import type { InstanceAttempt } from '../services/instance.js';

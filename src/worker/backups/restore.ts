@@ -19,7 +19,7 @@ import { createGunzip } from 'node:zlib';
 import { AgeError, decryptWithFileKey } from '../../backups/age.js';
 import { checkDigest } from '../../backups/download.js';
 import { backupDamaged } from '../../backups/errors.js';
-import { must } from '../../model/invariant.js';
+import { must } from '../../model/util/invariant.js';
 import type { VolumeRef } from '../../model/volume.js';
 import type { Loader, RestoredVolume } from '../../protocol/backups/volume-steps.js';
 import { pause } from '../../shared/clock.js';

@@ -1,4 +1,4 @@
-import { must } from '../../model/invariant.js';
+import { must } from '../../model/util/invariant.js';
 import {
   createOutcome,
   type ExecutionOutcome,

@@ -6,7 +6,6 @@
  */
 
 import { toLocalName } from '../../model/application.js';
-import { must } from '../../model/invariant.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
 import {
   findDefaultPort,
@@ -14,10 +13,11 @@ import {
   type InstanceOptions,
   type InstanceStatus,
 } from '../../model/service.js';
+import { must } from '../../model/util/invariant.js';
 import type { Loader } from '../../protocol/backups/volume-steps.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { pause } from '../../shared/clock.js';
-import { SecretMask } from '../executors/mask.js';
+import { SecretMask } from '../executors/secret-mask.js';
 import { openTo, setOwnerOnce } from '../executors/volume-access.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import { InstanceAttempt } from '../services/instance.js';

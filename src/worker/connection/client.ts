@@ -1,12 +1,12 @@
-import { LineQueue } from '../../client/lines.js';
-import { unreachable } from '../../client/response.js';
+import { LineQueue } from '../../client/transport/line-queue.js';
+import { unreachable } from '../../client/transport/response.js';
+import type { ClusterRef } from '../../protocol/cluster-timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
 import type { RequestResult, StreamResult } from '../../protocol/transport.js';
 import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/worker-messages.js';
 import type { Clock } from '../../shared/clock.js';

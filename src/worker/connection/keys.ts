@@ -3,9 +3,17 @@ import { readFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
 import { replaceFileSync } from '../../../storage/files.js';
-import { clusterDigest } from '../../client/fetch-ca.js';
-import { createHttpTransport, type HttpTransportOptions } from '../../client/http-call.js';
-import { CLUSTER_NAME, createTrust, isManager, type TlsOptions } from '../../client/trust.js';
+import { clusterDigest } from '../../client/access/fetch-ca.js';
+import {
+  CLUSTER_NAME,
+  createTrust,
+  isManager,
+  type TlsOptions,
+} from '../../client/access/trust.js';
+import {
+  createHttpTransport,
+  type HttpTransportOptions,
+} from '../../client/transport/http-call.js';
 import type { WallTime } from '../../model/time.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import { type ErrorCode, fromProblem, isPermanent } from '../../protocol/errors.js';

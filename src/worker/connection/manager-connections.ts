@@ -14,12 +14,12 @@
  * leases (lease-renewer.ts), and reports on prefetched attempts (prefetch-guard.ts).
  */
 
-import { type AddressPolicy, createAddressPolicy } from '../../client/learned-address.js';
-import { isOlderRelease } from '../../model/release.js';
+import { type AddressPolicy, createAddressPolicy } from '../../client/managers/learned-address.js';
+import { isOlderRelease } from '../../model/util/compare-releases.js';
 import { OLDEST_VERSION } from '../../model/versions.js';
+import type { ClusterRef } from '../../protocol/cluster-timeline.js';
 import { problem } from '../../protocol/errors.js';
 import type { BodyOf, ResponseOf } from '../../protocol/http.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
 import type {
   Dial,
   FromManager,

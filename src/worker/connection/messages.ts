@@ -1,7 +1,7 @@
 /* What a worker's main thread (client.ts) and its connection thread send to each other. */
 
+import type { ClusterRef } from '../../protocol/cluster-timeline.js';
 import type { Problem } from '../../protocol/errors.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
 import type { ManagerRequest, WorkerResponse } from '../../protocol/worker-messages.js';
 import type { HeartbeatConfig, LeaseTerms, ReportedItem } from './port.js';
 

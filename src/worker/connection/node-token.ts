@@ -1,5 +1,5 @@
 import { replaceFileSync } from '../../../storage/files.js';
-import { createHttpTransport } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/transport/http-call.js';
 import { type ErrorCode, fromProblem } from '../../protocol/errors.js';
 import { nodeHeader, parseToken, SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';

@@ -1,10 +1,10 @@
+import type { ClusterRef } from '../../protocol/cluster-timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
 import type { ReportsBody } from '../../protocol/schemas/workers.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
 import type { RequestResult, Transport } from '../../protocol/transport.js';
 import type { SharedLease } from '../shared/lease.js';
 

@@ -10,7 +10,7 @@
  * - This report may be lost. The main thread reports the same outcomes when it continues, and the
  *   cluster accepts a repeated report without effect.
  */
-import { HANDED_BACK, MAX_PREFETCH_WAIT_MS } from '../../model/prefetch.js';
+import { HANDED_BACK, MAX_PREFETCH_WAIT_MS } from '../../model/tasks/prefetch.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../shared/clock.js';

@@ -5,9 +5,9 @@
  */
 
 import { WebSocket } from 'ws';
-import { explainNetworkError, toPermanentProblem } from '../../client/response.js';
-import type { TlsOptions } from '../../client/trust.js';
-import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
+import type { TlsOptions } from '../../client/access/trust.js';
+import { explainNetworkError, toPermanentProblem } from '../../client/transport/response.js';
+import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
 import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
 import { bearer, hasSystemCa } from '../../protocol/token.js';
 import {

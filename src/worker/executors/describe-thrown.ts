@@ -5,13 +5,13 @@
  */
 import { types } from 'node:util';
 import { deserializeError } from '../../client/errors.js';
+import type { AttemptResult, SerializedError, StackFrame } from '../../model/task.js';
 import {
   type ErrorReport,
   formatErrorChain,
   formatTitle,
   omitStacks,
-} from '../../model/error-text.js';
-import type { AttemptResult, SerializedError, StackFrame } from '../../model/model.js';
+} from '../../model/tasks/error-text.js';
 import { parseStack } from '../../shared/v8-stack.js';
 import { safeString } from './executor.js';
 

@@ -4,9 +4,13 @@
  */
 import { checkOptions } from '../../client/check-options.js';
 import { parseDurationOption } from '../../client/duration.js';
-import { MAX_POSTPONE_MS, type Postponement, RETRY_AFTER_ERROR } from '../../model/attempts.js';
-import { toMilliseconds } from '../../model/durations.js';
-import { shareAcrossCopies } from '../../model/shared-class.js';
+import {
+  MAX_POSTPONE_MS,
+  type Postponement,
+  RETRY_AFTER_ERROR,
+} from '../../model/tasks/attempts.js';
+import { toMilliseconds } from '../../model/text/durations.js';
+import { shareAcrossCopies } from '../../model/util/shared-class.js';
 import { describeThrown, isError, readProperty } from './describe-thrown.js';
 import { createOutcome, type ExecutionOutcome, type StopReason, safeString } from './executor.js';
 

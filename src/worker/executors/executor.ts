@@ -6,12 +6,12 @@
  */
 import type { Static } from 'typebox';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
-import type { RetryHints } from '../../model/attempts.js';
 import type { ReportVerdict } from '../../model/command.js';
-import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/history.js';
-import { NO_RESULT, type AttemptResult as ResultWith } from '../../model/model.js';
-import type { SerializedValue } from '../../model/payload.js';
 import type { HealthCheck } from '../../model/service.js';
+import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/steps/history.js';
+import { NO_RESULT, type AttemptResult as ResultWith } from '../../model/task.js';
+import type { RetryHints } from '../../model/tasks/attempts.js';
+import type { SerializedValue } from '../../model/tasks/payload.js';
 import type {
   Assignment,
   ChildRequest,

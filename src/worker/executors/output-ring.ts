@@ -6,14 +6,14 @@
  *   stands for no stdout, then five bytes of stderr, and then three bytes of stdout.
  * - *Marks* say at which time the line at a position arrived.
  */
-import { sliceSegments } from '../../client/output.js';
+import { sliceSegments } from '../../client/tasks/output.js';
 import {
   findSince,
   MAX_TIME_MARKS,
   sliceMarks,
   type TimeMark,
   thinMarks,
-} from '../../model/output-times.js';
+} from '../../model/tasks/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { OutputStream } from './exec/launcher.js';
 

@@ -4,9 +4,9 @@
  * *store* on disk once it outgrows the ring, has a reader, or is more than a moment old. So a quick
  * attempt never touches the disk, unless its task asks for its log to be retained.
  */
-import { type EncodedOutput, encodeOutput } from '../../client/output.js';
-import type { AttemptResult } from '../../model/model.js';
-import { splitOutput } from '../../model/output-times.js';
+import { type EncodedOutput, encodeOutput } from '../../client/tasks/output.js';
+import type { AttemptResult } from '../../model/task.js';
+import { splitOutput } from '../../model/tasks/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';

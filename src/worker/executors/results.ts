@@ -4,8 +4,8 @@
  */
 import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
-import { stringifyJson } from '../../model/json-numbers.js';
-import { toVariableText } from '../../model/parameters.js';
+import { stringifyJson } from '../../model/util/json-numbers.js';
+import { toVariableText } from '../../model/workflow-parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';

@@ -1,9 +1,9 @@
 /** The file in which a program or container leaves the `value` of its result. It is not trusted. */
 import { closeSync, constants, fstatSync, lstatSync, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
-import { parsePayload, stringifyJson, toBigInt } from '../../model/json-numbers.js';
-import { type Json, MAX_JSON_DEPTH } from '../../model/model.js';
-import { compressedBytes } from '../../model/payload-size.js';
+import { type Json, MAX_JSON_DEPTH } from '../../model/task.js';
+import { compressedBytes } from '../../model/tasks/payload-size.js';
+import { parsePayload, stringifyJson, toBigInt } from '../../model/util/json-numbers.js';
 import { encodeText } from '../../shared/payload.js';
 import {
   type AttemptResult,

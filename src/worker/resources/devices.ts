@@ -1,4 +1,4 @@
-import type { DeviceCounts } from '../../model/model.js';
+import type { DeviceCounts } from '../../model/task.js';
 import type { AttemptResources } from './attempt-resources.js';
 
 export type DeviceIds = AttemptResources['devices'];

@@ -1,5 +1,5 @@
 import { dirname } from 'node:path';
-import type { Mount } from '../../model/model.js';
+import type { Mount } from '../../model/task.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 
 /** A directory or file of this machine to which an instance writes. */

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import type { Mount } from '../../model/model.js';
+import type { Mount } from '../../model/task.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { describeConflict, getWritableMounts, type Writer, withParents } from './directories.js';
 

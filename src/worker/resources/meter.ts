@@ -2,7 +2,7 @@ import { existsSync, statfsSync } from 'node:fs';
 import { cpus, freemem, totalmem } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { getHeapStatistics } from 'node:v8';
-import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/node-usage.js';
+import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/nodes/usage.js';
 import type { Clock } from '../../shared/clock.js';
 import { tryReadFile } from '../../shared/try-read.js';
 import { type CgroupPath, findLowestLimit, type findOwnCgroup } from './cgroups.js';

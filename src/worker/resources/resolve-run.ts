@@ -12,9 +12,9 @@
  */
 
 import { unescape as percentDecode } from 'node:querystring';
-import { type FillableRun, fillReferences, mapRunTexts } from '../../model/parameters.js';
 import { encodeForUrl, SECRET_REFERENCE, toSecretId } from '../../model/secret.js';
 import { toVolumeReference, toVolumeVariable } from '../../model/volume.js';
+import { type FillableRun, fillReferences, mapRunTexts } from '../../model/workflow-parameters.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
   type AttemptResources,

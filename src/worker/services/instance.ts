@@ -13,7 +13,6 @@
  */
 
 import { setMaxListeners } from 'node:events';
-import { isWildcardAddress } from '../../model/addresses.js';
 import { toLocalName } from '../../model/application.js';
 import {
   type InstanceOptions,
@@ -21,7 +20,8 @@ import {
   type Port,
   PROVEN_START_MS,
 } from '../../model/service.js';
-import { getMaxStopWait, type StopOrderEntry } from '../../model/stop-order.js';
+import { isWildcardAddress } from '../../model/services/addresses.js';
+import { getMaxStopWait, type StopOrderEntry } from '../../model/services/stop-order.js';
 import type { VolumeRef } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { type Clock, pause, type Timer, waitAtMost } from '../../shared/clock.js';

@@ -2,8 +2,8 @@ import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
 import { createServer, isIPv6 } from 'node:net';
-import { isWildcardAddress } from '../../model/addresses.js';
 import { type Port, toPortKind } from '../../model/service.js';
+import { isWildcardAddress } from '../../model/services/addresses.js';
 import { type Clock, pause } from '../../shared/clock.js';
 import type { Random } from '../../shared/random.js';
 

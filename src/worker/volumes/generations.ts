@@ -1,4 +1,4 @@
-import { getOrCreate } from '../../model/multimap.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.js';
 
 /**

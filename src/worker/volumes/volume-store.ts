@@ -4,7 +4,7 @@
  *   NAME/data/                     what tasks mount
  *   NAME/id, cluster, generation   the marks, which identify this copy (volume-marks.ts)
  *   .restore-EPOCH-NAME/           a volume that a restore is filling (staged-volumes.ts)
- *   .set-aside/NAME@ID/            a volume that was replaced (set-aside.ts)
+ *   .set-aside/NAME@ID/            a volume that was replaced (replaced-copies.ts)
  *   .tmp-.../                      a volume that is being created or removed
  *
  * A *listing* is a digest of the names and sizes of a volume's files, which shows whether a copy on
@@ -25,7 +25,7 @@ import {
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { PrivateLogs } from './private-logs.js';
-import { SetAsideCopies } from './set-aside.js';
+import { SetAsideCopies } from './replaced-copies.js';
 import { StagedVolumes } from './staged-volumes.js';
 import {
   checkListing,

@@ -1,5 +1,5 @@
 import type { Page } from 'playwright-core';
-import { PAGES } from '../../../src/protocol/pages.js';
+import { PAGES } from '../../../src/protocol/dashboard-pages.js';
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 

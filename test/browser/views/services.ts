@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.js';
 import { service } from '../../../src/cli/lib/demo/workload.js';
-import { HANDLER_STATES } from '../../../src/model/probation.js';
+import { HANDLER_STATES } from '../../../src/model/services/probation.js';
 import type { VolumeBackupStatus } from '../../../src/protocol/backups/volume-schemas.js';
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { getAgentFolder, isServing } from '../../../src/agent/files.js';
 import { type AgentOptions, startAgent } from '../../../src/agent/index.js';
 import { findVolumesDir } from '../../../src/agent/volumes-dir.js';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
 import t, { type Test } from '../../exact-tap.js';

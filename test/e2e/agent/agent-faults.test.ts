@@ -3,7 +3,7 @@ import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
 import { startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/index.js';
 import { parseToken } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';

@@ -12,7 +12,7 @@ import {
 import { join } from 'node:path';
 import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
 import { type AgentOptions, startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { defineHandlers } from '../../../src/worker/index.js';

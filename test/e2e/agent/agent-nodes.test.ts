@@ -1,7 +1,7 @@
 /** A worker on the machine of an agent, where both choose the host name for their node. */
 import { join } from 'node:path';
 import { startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { getDefaultNodeId } from '../../../src/worker/identity.js';

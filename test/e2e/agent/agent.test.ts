@@ -13,8 +13,8 @@ import {
 import { join } from 'node:path';
 import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
 import { type AgentOptions, startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/children.js';
-import { getSocketPath } from '../../../src/client/unix-socket.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
+import { getSocketPath } from '../../../src/client/transport/unix-socket.js';
 import { QuorateClient, type TaskRequest, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import t, { type Test } from '../../exact-tap.js';

@@ -5,7 +5,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import { must } from '../../../src/model/invariant.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';

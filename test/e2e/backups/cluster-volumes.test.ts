@@ -1,9 +1,9 @@
 /** The part of `quorate cluster apply --restore` that brings volumes back, against a real cluster. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
-import { createHttpTransport } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.js';
 import { LostVolumes } from '../../../src/installer/backups/volumes.js';
-import type { RestoreRecord } from '../../../src/installer/facts.js';
-import type { Machine } from '../../../src/installer/file.js';
+import type { Machine } from '../../../src/installer/cluster-file.js';
+import type { RestoreRecord } from '../../../src/installer/plan/facts.js';
 import { fromProblem } from '../../../src/protocol/errors.js';
 import { skipWithout } from '../../backups/stores.js';
 import t from '../../exact-tap.js';

@@ -6,7 +6,7 @@
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, stringify } from 'yaml';
-import { must } from '../../../src/model/invariant.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { hasTool } from '../../checks/tools.js';
 import t, { type Test } from '../../exact-tap.js';
 import { TestCluster, temporary, waitFor } from '../cluster.js';

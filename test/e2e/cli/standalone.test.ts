@@ -4,7 +4,7 @@
  */
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import {
   type CliResult,

@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../../../src/client/index.js';
-import { must } from '../../../src/model/invariant.js';
+import { must } from '../../../src/model/util/invariant.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';

@@ -1,7 +1,7 @@
 /** What a manager or worker does at its start if its disk was wiped, or its join token is gone. */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { type CliCall, cli, startCli, temporary, waitFor } from '../cluster.js';

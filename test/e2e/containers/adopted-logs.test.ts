@@ -1,19 +1,16 @@
 /** The logs and figures of containers, read from a real Docker without a cluster around it. */
 import { existsSync, mkdtempSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import { systemClock, waitAtMost } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { tryReadFile } from '../../../src/shared/try-read.js';
 import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.js';
 import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.js';
-import {
-  ContainerOutput,
-  LOG_CONFIG,
-} from '../../../src/worker/executors/docker/container-output.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { ContainerOutput, LOG_CONFIG } from '../../../src/worker/executors/docker/logs/output.js';
 import type { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { TaskLogs } from '../../../src/worker/task/logs.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
+import { TaskLogs } from '../../../src/worker/tasks/logs.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { temporary, WAIT_MS, waitFor } from '../cluster.js';

@@ -18,7 +18,7 @@ import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.
 import { systemClock } from '../../../src/shared/clock.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import { findDockerSocket } from '../../../src/worker/executors/docker/find-socket.js';
-import { pullImage } from '../../../src/worker/executors/docker/pull.js';
+import { pullImage } from '../../../src/worker/executors/docker/images/pull.js';
 import t from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';

@@ -5,7 +5,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { createExecutor } from '../../engine/executor.js';

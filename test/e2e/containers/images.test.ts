@@ -2,7 +2,7 @@
 import { execSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';

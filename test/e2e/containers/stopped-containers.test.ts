@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import {
   DockerClient,
   DockerUnavailableError,

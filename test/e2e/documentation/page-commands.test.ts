@@ -6,7 +6,11 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { release } from 'node:os';
 import { join } from 'node:path';
-import { allocateManagers, freePort, type LocalManager } from '../../../src/cli/lib/children.js';
+import {
+  allocateManagers,
+  freePort,
+  type LocalManager,
+} from '../../../src/cli/lib/processes/children.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

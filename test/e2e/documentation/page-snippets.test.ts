@@ -9,7 +9,7 @@ import { transformSync } from 'esbuild';
 import { Compile } from 'typebox/compile';
 import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { readClusterFile } from '../../../src/installer/file.js';
+import { readClusterFile } from '../../../src/installer/cluster-file.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
 import { isStackPage } from '../../doc-pages.js';
 import t from '../../exact-tap.js';

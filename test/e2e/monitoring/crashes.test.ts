@@ -1,7 +1,7 @@
 /** A real worker that is restarted within its lease, after clean exits and after kills. */
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { must } from '../../../src/model/invariant.js';
+import { must } from '../../../src/model/util/invariant.js';
 import t, { type Test } from '../../exact-tap.js';
 import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
 

@@ -11,7 +11,7 @@ import {
   Child,
   freePort,
   managerArgs,
-} from '../../../src/cli/lib/children.js';
+} from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import t, { type Test } from '../../exact-tap.js';

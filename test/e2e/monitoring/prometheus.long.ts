@@ -7,7 +7,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Child, freePort } from '../../../src/cli/lib/children.js';
+import { type Child, freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { DASHBOARD, RULES } from '../../unit/metrics/rules.js';
 import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';

@@ -3,7 +3,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { formatRequest } from '../../../src/manager/notify/formats.js';
 import type { MessageItem } from '../../../src/manager/notify/message.js';
 import { createHttpSend } from '../../../src/manager/notify/send.js';

@@ -3,7 +3,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { needsPackages, PYTHON } from '../../support/python.js';

@@ -4,7 +4,7 @@ import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { defineHandlers, Worker } from '../../../src/worker/index.js';
 import t, { type Test } from '../../exact-tap.js';

@@ -9,14 +9,14 @@ export const listParts: ListParts = (size) => [
       {
         name: 'old-disks',
         what: 'The cluster is recovered from each survivor in turn, and the two old disks run nothing for the old timeline.',
-        guards: ['src/manager/bootstrap', 'src/manager/members', 'src/manager/keys'],
+        guards: ['src/manager/bootstrap', 'src/manager/membership', 'src/manager/keys'],
         command: runTests(['e2e/recovery/old-disks.test']),
         env: { ROUNDS: size(2, 6) },
       },
       {
         name: 'lost-majority',
         what: 'Two of three managers are replaced by empty ones, and the survivor recovers the cluster.',
-        guards: ['src/manager/bootstrap', 'src/manager/members'],
+        guards: ['src/manager/bootstrap', 'src/manager/membership'],
         command: runTests(['unit/manager/recovery/lost-majority.long']),
         env: { ROUNDS: size(1, 12) },
       },
@@ -26,7 +26,7 @@ export const listParts: ListParts = (size) => [
         guards: [
           'src/cli',
           'src/cluster/salvage',
-          'src/manager/members',
+          'src/manager/membership',
           'docs/operations/alerts.md',
         ],
         command: runTests(['e2e/recovery/runbook.long']),

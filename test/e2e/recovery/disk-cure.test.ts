@@ -9,7 +9,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../../src/manager/shared/disk-space.js';
 import t, { type Test } from '../../exact-tap.js';

@@ -11,7 +11,7 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { compact, listPayloadTables } from '../../unit/storage/payload-tables.js';
 import { faults, TestCluster, waitFor } from '../cluster.js';

@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { TestCluster, waitFor } from '../cluster.js';
 import { enterMountNamespace } from '../mounts.js';

@@ -8,7 +8,7 @@
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { serverId } from '../../../raft/ids.js';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import { Links } from '../../chaos/links.js';

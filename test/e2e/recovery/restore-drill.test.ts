@@ -6,7 +6,11 @@
  */
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Child, type LocalManager, managerArgs } from '../../../src/cli/lib/children.js';
+import {
+  type Child,
+  type LocalManager,
+  managerArgs,
+} from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
 import { freePort } from '../../unit/manager/process-helpers.js';

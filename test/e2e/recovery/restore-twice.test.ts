@@ -8,7 +8,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { cli, TestCluster, temporary, waitFor } from '../cluster.js';
 

@@ -5,7 +5,7 @@
  * words. A "place" is the name, directory and address of a manager.
  */
 import { rmSync } from 'node:fs';
-import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import t, { type Test } from '../../exact-tap.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from '../cluster.js';
 import { getCommands } from '../runbook.js';

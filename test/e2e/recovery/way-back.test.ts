@@ -7,7 +7,7 @@
  * INDEX:POSITION, by its log entry and its position in that entry.
  */
 import { join } from 'node:path';
-import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import t, { type Test } from '../../exact-tap.js';
 import { type CliCall, cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
 import { getCommands } from '../runbook.js';

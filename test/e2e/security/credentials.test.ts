@@ -15,7 +15,11 @@ import { issueCertificate, keyFingerprint } from '../../../src/manager/keys/cert
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { ANONYMOUS } from '../../../src/manager/shared/roles.js';
-import { type CertificateAuthority, ROLES, type Role } from '../../../src/model/access.js';
+import {
+  type CertificateAuthority,
+  ROLES,
+  type Role,
+} from '../../../src/model/access/credentials.js';
 import type { ErrorCode } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.js';

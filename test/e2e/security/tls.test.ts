@@ -7,7 +7,7 @@
  */
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { type CliCall, cli, startCli, temporary, waitFor } from '../cluster.js';
 

@@ -1,7 +1,7 @@
 /** Founds, joins and uses a cluster that requires tokens, from the command line. */
 import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { cli, startCli, temporary, waitFor } from '../cluster.js';
 

@@ -10,7 +10,7 @@ import { chmodSync, existsSync, readdirSync, readFileSync, statSync, writeFileSy
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import type { LocalManager } from '../../../src/cli/lib/children.js';
+import type { LocalManager } from '../../../src/cli/lib/processes/children.js';
 import type { Route } from '../../../src/protocol/routes/route.js';
 import { routes } from '../../../src/protocol/routes.js';
 import type { ServiceView } from '../../../src/protocol/schemas/services.js';

@@ -10,7 +10,7 @@ import { once } from 'node:events';
 import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
-import { type Child, freePort } from '../../../src/cli/lib/children.js';
+import { type Child, freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { TestCluster, temporary, waitFor } from '../cluster.js';

@@ -8,7 +8,7 @@
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';

@@ -1,7 +1,7 @@
 /** A real worker that is told to stop keeps its instance until the replacement serves. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
 

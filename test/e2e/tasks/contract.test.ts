@@ -9,7 +9,7 @@
  */
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import t, { type Test } from '../../exact-tap.js';

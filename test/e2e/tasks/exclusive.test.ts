@@ -21,7 +21,7 @@ import {
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
-import type { Child } from '../../../src/cli/lib/children.js';
+import type { Child } from '../../../src/cli/lib/processes/children.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { Links } from '../../chaos/links.js';
 import t, { type Test } from '../../exact-tap.js';

@@ -7,7 +7,7 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { formatErrorChain } from '../../../src/model/error-text.js';
+import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
 import t from '../../exact-tap.js';
 import { isAlive, TestCluster, temporary, waitFor } from '../cluster.js';
 import { FAULTS } from '../handlers.js';

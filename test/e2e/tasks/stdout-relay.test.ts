@@ -10,7 +10,7 @@ import t from '../../exact-tap.js';
 
 t.setTimeout(120_000);
 
-const MODULE = new URL('../../../src/worker/task/stdout-relay.js', import.meta.url).href;
+const MODULE = new URL('../../../src/worker/tasks/stdout-relay.js', import.meta.url).href;
 
 /** Runs the code with a diverted stdout, and returns what it has written to stdout and stderr. */
 async function run(code: string, { closesStdout = false } = {}): Promise<string> {

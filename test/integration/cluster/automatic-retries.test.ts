@@ -1,5 +1,5 @@
 /** When the next attempt of a task, or the next try of a step, may start. */
-import type { Postponement } from '../../../src/model/attempts.js';
+import type { Postponement } from '../../../src/model/tasks/attempts.js';
 import t from '../../exact-tap.js';
 import { item, submit } from '../../unit/cluster/helpers.js';
 import {

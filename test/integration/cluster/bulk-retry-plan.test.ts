@@ -2,15 +2,15 @@
  * Which tasks a retry by filter selects, in which order, and what it decides just before each
  * command. The test names the matches itself. manager/api/bulk.test.ts has whole requests.
  */
-import { ANY_TASK } from '../../../src/cluster/queries/pages.js';
+import { ANY_TASK } from '../../../src/cluster/queries/tasks/list.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import type { Target } from '../../../src/manager/api/handlers/bulk/change.js';
 import { planRetry } from '../../../src/manager/api/handlers/bulk/retry.js';
 import type { Selection } from '../../../src/manager/api/handlers/bulk/selection.js';
 import { ANONYMOUS } from '../../../src/manager/shared/roles.js';
+import { toScope } from '../../../src/model/access/scope.js';
 import { type TaskId, taskId } from '../../../src/model/ids.js';
-import type { Task, TaskState } from '../../../src/model/model.js';
-import { toScope } from '../../../src/model/scope.js';
+import type { Task, TaskState } from '../../../src/model/task.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import t from '../../exact-tap.js';
 import { submit } from '../../unit/cluster/helpers.js';

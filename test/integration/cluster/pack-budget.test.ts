@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
 import { epoch, nodeId, session, taskId } from '../../../src/model/ids.js';
-import { withOptions } from '../../../src/model/spec.js';
+import { withOptions } from '../../../src/model/tasks/spec.js';
 import t from '../../exact-tap.js';
 import { handler, NEWEST_VERSION, Replica, register, submit } from '../../unit/cluster/helpers.js';
 import { array, job } from '../../unit/cluster/refusals/story.js';

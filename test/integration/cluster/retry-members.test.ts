@@ -4,7 +4,7 @@
  */
 import type { CommandOf } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { FullSpec } from '../../../src/model/model.js';
+import type { FullSpec } from '../../../src/model/task.js';
 import { getTally, RETRY_GRACE_MS } from '../../../src/model/workflow.js';
 import t from '../../exact-tap.js';
 import { submit } from '../../unit/cluster/helpers.js';

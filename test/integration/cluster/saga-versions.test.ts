@@ -1,5 +1,5 @@
 /** The rules for sagas that cluster version 10 has brought, each under both versions. */
-import { hasUntriedNode } from '../../../src/cluster/queries/avoid.js';
+import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import { taskId } from '../../../src/model/ids.js';

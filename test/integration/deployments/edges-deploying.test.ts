@@ -4,8 +4,8 @@
  */
 
 import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.js';
-import { must } from '../../../src/model/invariant.js';
 import { getVersion } from '../../../src/model/service.js';
+import { must } from '../../../src/model/util/invariant.js';
 import t from '../../exact-tap.js';
 import {
   allAt,

@@ -1,6 +1,6 @@
 /** A migration that needs a waiting service, or needs the old workers to be gone. */
 
-import { must } from '../../../src/model/invariant.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { allAt, DATA, MIGRATES, release, runs, SHOP, Shop } from '../../unit/deployments/shop.js';

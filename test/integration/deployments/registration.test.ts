@@ -4,12 +4,12 @@ import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
 import {
   findInstanceOf,
   listServiceWorkers,
-} from '../../../src/cluster/queries/instance-workers.js';
+} from '../../../src/cluster/queries/services/instance-workers.js';
 import { computeFailingQueueAlerts } from '../../../src/manager/alerts/queues.js';
+import { toScope } from '../../../src/model/access/scope.js';
 import { nodeId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
 import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.js';
-import { toScope } from '../../../src/model/scope.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import t from '../../exact-tap.js';
 import { DATA, runs, Shop, UPDATE } from '../../unit/deployments/shop.js';

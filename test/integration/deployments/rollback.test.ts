@@ -1,8 +1,8 @@
 /** The rollback of an application, and its history. shop.ts explains the helpers. */
 
 import { toWallTime } from '../../../src/model/dates.js';
-import { must } from '../../../src/model/invariant.js';
 import { getVersion } from '../../../src/model/service.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { Manifest } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import {

@@ -1,6 +1,6 @@
 /** How the SDK waits for a deployment. shop.ts explains the helpers. */
 
-import { waitForDeployment } from '../../../src/client/deployment.js';
+import { waitForDeployment } from '../../../src/client/services/deployment.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { DeploymentView } from '../../../src/protocol/schemas/deployments.js';
 import t from '../../exact-tap.js';

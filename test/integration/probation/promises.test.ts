@@ -1,7 +1,7 @@
 /** Good releases go through, and probation changes no promise (docs/reference/probation-rules.md). */
 
 import { z } from 'zod';
-import { hasFailedOnNew } from '../../../src/model/probation.js';
+import { hasFailedOnNew } from '../../../src/model/services/probation.js';
 import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';

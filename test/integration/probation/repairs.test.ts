@@ -1,8 +1,8 @@
 /** The old version may be the broken version (docs/reference/probation-rules.md). */
 
 import assert from 'node:assert/strict';
-import { hashString } from '../../../src/cluster/state/id-hash.js';
-import { must } from '../../../src/model/invariant.js';
+import { hashString } from '../../../src/cluster/state/util/id-hash.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
 import t, { type Test } from '../../exact-tap.js';
 import { type Fleet, type FleetOptions, openFleet, throws } from '../../unit/probation/fleet.js';

@@ -1,6 +1,6 @@
 /** In the rollback of an application, the last outgoing worker waits for the web server. */
 import { z } from 'zod';
-import { findOutgoingSubmitter } from '../../../src/cluster/queries/standby-workers.js';
+import { findOutgoingSubmitter } from '../../../src/cluster/queries/services/standby-workers.js';
 import type { Handlers } from '../../../src/protocol/handlers.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t, { type Test } from '../../exact-tap.js';

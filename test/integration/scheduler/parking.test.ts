@@ -9,7 +9,7 @@
 import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import type { Constraint } from '../../../src/model/model.js';
+import type { Constraint } from '../../../src/model/task.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import { TaskOrder } from '../../../src/scheduler/order/order.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';

@@ -3,13 +3,13 @@
  * write `+a` for the start of task `a`, and `-a` for its stop. `u`, `v` and `w` are urgent tasks.
  */
 import assert from 'node:assert/strict';
-import { canPlace } from '../../../src/cluster/state/fit.js';
+import { canPlace } from '../../../src/cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
+import { chooseVictims, sumLoss } from '../../../src/scheduler/capacity/preemption-victims.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
-import { chooseVictims, sumLoss } from '../../../src/scheduler/room/victims.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';
 import { watchPasses } from '../../sim/checkers/placement.js';

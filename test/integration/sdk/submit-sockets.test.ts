@@ -4,7 +4,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { ClientRequest } from 'node:http';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../../../src/client/index.js';
-import { SubmitTransport } from '../../../src/client/submit-transport.js';
+import { SubmitTransport } from '../../../src/client/transport/submit-socket.js';
 import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';

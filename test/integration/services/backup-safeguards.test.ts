@@ -9,9 +9,9 @@
 
 import { toRecipient } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import type { Role } from '../../../src/model/access.js';
-import { must } from '../../../src/model/invariant.js';
-import { describeRestorePlan } from '../../../src/protocol/volume-text.js';
+import type { Role } from '../../../src/model/access/credentials.js';
+import { must } from '../../../src/model/util/invariant.js';
+import { describeRestorePlan } from '../../../src/protocol/text/volumes.js';
 import { STORE } from '../../backups/examples.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

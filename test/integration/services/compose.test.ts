@@ -5,7 +5,7 @@
  * waits until a service is ready.
  */
 
-import { didYouMean } from '../../../src/protocol/nearest.js';
+import { didYouMean } from '../../../src/protocol/did-you-mean.js';
 import t from '../../exact-tap.js';
 import {
   callerOf,

@@ -6,9 +6,9 @@
  * service is ready. `nodesOf` lists the nodes of the healthy instances.
  */
 
-import { assignmentBytes } from '../../../src/manager/leadership/assignment-update.js';
-import { formatDifference } from '../../../src/model/differences.js';
-import { RELEASE_MARK } from '../../../src/model/features.js';
+import { assignmentBytes } from '../../../src/manager/leadership/assignments/update.js';
+import { formatDifference } from '../../../src/model/text/differences.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';

@@ -1,7 +1,7 @@
 /** What `apply` and the list of versions show: only what differs, as it would be typed. */
 
-import { formatDifference } from '../../../src/model/differences.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
+import { formatDifference } from '../../../src/model/text/differences.js';
 import { encodeValue } from '../../../src/shared/payload.js';
 import t from '../../exact-tap.js';
 import { ServiceCluster } from '../../unit/services/helpers.js';

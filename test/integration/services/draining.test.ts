@@ -2,7 +2,7 @@
  * Rollouts beside instances that take long to stop, as a queue worker does during a long job. While
  * `holdsStops` is set, no stopped instance ends.
  */
-import { waitForRollout } from '../../../src/client/rollout.js';
+import { waitForRollout } from '../../../src/client/services/rollout.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';

@@ -9,9 +9,9 @@
  * healthy instances. `elapse` lets the leader work for that many milliseconds.
  */
 
-import { waitForRollout } from '../../../src/client/rollout.js';
-import { changeService } from '../../../src/cluster/commands/change-service.js';
-import { checkService } from '../../../src/cluster/commands/services.js';
+import { waitForRollout } from '../../../src/client/services/rollout.js';
+import { changeService } from '../../../src/cluster/commands/services/change.js';
+import { checkService } from '../../../src/cluster/commands/services/services.js';
 import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.js';
 import { type NodeId, taskId } from '../../../src/model/ids.js';
 import type { Instance, Service, ServiceVersion } from '../../../src/model/service.js';

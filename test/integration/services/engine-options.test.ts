@@ -1,7 +1,8 @@
 /** What the managers check of the options for container engines, and of `stopScope`. */
-import { RELEASE_MARK } from '../../../src/model/features.js';
+
 import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';

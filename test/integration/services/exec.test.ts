@@ -6,7 +6,7 @@
  */
 
 import type { CallContext } from '../../../src/manager/api/api.js';
-import { HIDDEN } from '../../../src/model/access.js';
+import { HIDDEN } from '../../../src/model/access/credentials.js';
 import { EXEC_CHUNK_BYTES, EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../../src/protocol/exec.js';
 import type { ExecStep } from '../../../src/protocol/schemas/exec.js';
 import type { CommandOutput, CommandStarter } from '../../../src/worker/executors/command.js';

@@ -1,5 +1,5 @@
 /** No field of a service is dropped between a file, the stored record and the service's view. */
-import { pickSettings } from '../../../src/cluster/commands/services.js';
+import { pickSettings } from '../../../src/cluster/commands/services/services.js';
 import { DEFAULT_UPDATE } from '../../../src/model/service.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';

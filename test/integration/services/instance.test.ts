@@ -7,8 +7,8 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import type { Mount } from '../../../src/model/model.js';
 import type { InstanceOptions, InstanceStatus, Port } from '../../../src/model/service.js';
+import type { Mount } from '../../../src/model/task.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import {

@@ -7,7 +7,7 @@
  */
 
 import { logIndex } from '../../../raft/ids.js';
-import { waitForRollout } from '../../../src/client/rollout.js';
+import { waitForRollout } from '../../../src/client/services/rollout.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';

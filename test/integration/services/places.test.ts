@@ -10,10 +10,10 @@
  * is created.
  */
 
-import { formatNodeTable } from '../../../src/cli/lib/describe.js';
+import { formatNodeTable } from '../../../src/cli/lib/text/describe.js';
 import type { TaskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
 import type { Service } from '../../../src/model/service.js';
+import type { Task } from '../../../src/model/task.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { explain as explainTask } from '../../../src/scheduler/explain/explain.js';
 import { PortPool } from '../../../src/worker/services/ports.js';

@@ -1,9 +1,9 @@
 /** What the planner does about unhealthy instances, lost nodes, drains and overdue rollouts. */
 
-import { findBeforeRollout } from '../../../src/cluster/queries/rollout-gates.js';
+import { findBeforeRollout } from '../../../src/cluster/queries/services/rollout-gates.js';
 import { nodeId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
 import { getVersion } from '../../../src/model/service.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import t from '../../exact-tap.js';

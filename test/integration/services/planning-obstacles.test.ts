@@ -1,6 +1,6 @@
 /** What a user is told about a service that does not run as desired. */
 
-import { RELEASE_MARK } from '../../../src/model/features.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import { describeNoSingleNode } from '../../../src/scheduler/services/obstacles.js';
 import t from '../../exact-tap.js';
 import { submit } from '../../unit/cluster/helpers.js';

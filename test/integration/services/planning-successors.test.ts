@@ -1,6 +1,6 @@
 /** Which version takes the place of an old instance that ends during an update. */
 
-import { findInstanceOf } from '../../../src/cluster/queries/instance-workers.js';
+import { findInstanceOf } from '../../../src/cluster/queries/services/instance-workers.js';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import t from '../../exact-tap.js';

@@ -6,7 +6,7 @@
  * token is limited to those queues. The jobs are in the queue `work`.
  */
 
-import { formatTaskDetail } from '../../../src/cli/lib/describe.js';
+import { formatTaskDetail } from '../../../src/cli/lib/text/describe.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';

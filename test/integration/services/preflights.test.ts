@@ -10,7 +10,7 @@
  * cluster's invariants.
  */
 
-import { waitForRollout } from '../../../src/client/rollout.js';
+import { waitForRollout } from '../../../src/client/services/rollout.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';

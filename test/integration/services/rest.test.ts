@@ -7,8 +7,8 @@
  * virtual.
  */
 import { mock } from 'node:test';
-import { followReferences } from '../../../src/cluster/queries/addresses.js';
-import { must } from '../../../src/model/invariant.js';
+import { followReferences } from '../../../src/cluster/queries/services/addresses.js';
+import { must } from '../../../src/model/util/invariant.js';
 import t from '../../exact-tap.js';
 import { idsOf, ServiceCluster } from '../../unit/services/helpers.js';
 

@@ -1,5 +1,5 @@
-import type { ServiceRoute } from '../../../src/model/route.js';
 import { getVersion, type Service } from '../../../src/model/service.js';
+import type { ServiceRoute } from '../../../src/model/services/route.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../../unit/manager/helpers.js';

@@ -8,10 +8,10 @@
  * `callerOf(role, queues)` is a caller whose token is limited to those queues.
  */
 
-import { listMissingSecrets } from '../../../src/cluster/queries/secrets.js';
-import { withSecrets } from '../../../src/manager/leadership/assigned-secrets.js';
+import { listMissingSecrets } from '../../../src/cluster/queries/services/secrets.js';
+import { withSecrets } from '../../../src/manager/leadership/assignments/secrets.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
+import type { Task } from '../../../src/model/task.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import {

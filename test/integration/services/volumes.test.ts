@@ -7,7 +7,7 @@
  * rollout. `join(node, zone, slots)` registers a worker, or registers it again. `kill` makes a
  * worker fall silent. `callerOf(role, queues)` is a caller whose token is limited to those queues.
  */
-import { describeImmovableInstance } from '../../../src/client/drain.js';
+import { describeImmovableInstance } from '../../../src/client/drain-node.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';

@@ -14,7 +14,7 @@ export interface Subject {
 export const SUBJECTS: readonly Subject[] = [
   {
     name: 'mask',
-    sources: ['src/worker/executors/mask.ts', 'src/worker/service-secrets.ts'],
+    sources: ['src/worker/executors/secret-mask.ts', 'src/worker/service-secrets.ts'],
     tests: [
       /mask|worker\/(service-secrets|resources|resolve-run|log-times)\./,
       /errors\/error-text|sdk\/step-values/,
@@ -31,10 +31,10 @@ export const SUBJECTS: readonly Subject[] = [
   {
     name: 'sagas',
     sources: [
-      'src/cluster/commands/history/children.ts',
-      'src/cluster/commands/history/given-up.ts',
-      'src/cluster/commands/history/reopen.ts',
-      'src/cluster/commands/history/undo.ts',
+      'src/cluster/commands/steps/children.ts',
+      'src/cluster/commands/steps/abandoned-children.ts',
+      'src/cluster/commands/steps/manual-retry.ts',
+      'src/cluster/commands/steps/undo.ts',
       'src/worker/executors/handler/steps/undos.ts',
       'src/worker/executors/handler/steps/failed-children.ts',
     ],
@@ -47,13 +47,13 @@ export const SUBJECTS: readonly Subject[] = [
   {
     name: 'retries',
     sources: [
-      'src/model/attempts.ts',
-      'src/cluster/commands/next-attempt.ts',
-      'src/cluster/commands/reopen-task.ts',
-      'src/cluster/commands/retry.ts',
-      'src/cluster/commands/retry-checks.ts',
-      'src/cluster/commands/retry-members.ts',
-      'src/cluster/commands/history/retry-limits.ts',
+      'src/model/tasks/attempts.ts',
+      'src/cluster/commands/tasks/next-attempt.ts',
+      'src/cluster/commands/tasks/reopen.ts',
+      'src/cluster/commands/tasks/retry.ts',
+      'src/cluster/commands/tasks/retry-checks.ts',
+      'src/cluster/commands/workflows/retry.ts',
+      'src/cluster/commands/steps/rate-limits.ts',
       'src/manager/api/handlers/bulk/retry.ts',
       'src/worker/executors/handler/steps/backoffs.ts',
       'src/worker/executors/handler/steps/retries.ts',
@@ -67,10 +67,10 @@ export const SUBJECTS: readonly Subject[] = [
   {
     name: 'probation',
     sources: [
-      'src/model/probation.ts',
-      'src/cluster/commands/blame.ts',
-      'src/cluster/commands/probation.ts',
-      'src/cluster/queries/probation.ts',
+      'src/model/services/probation.ts',
+      'src/cluster/commands/tasks/failure-blame.ts',
+      'src/cluster/commands/services/probation.ts',
+      'src/cluster/queries/services/probation.ts',
       'src/manager/services/probation-view.ts',
       'src/scheduler/rollout-search.ts',
     ],
@@ -81,20 +81,20 @@ export const SUBJECTS: readonly Subject[] = [
     sources: [
       'src/model/deployment.ts',
       'src/cluster/commands/deployments',
-      'src/cluster/queries/deployments.ts',
+      'src/cluster/queries/deployments/deployments.ts',
       'src/cluster/state/deployments.ts',
       'src/manager/leadership/controllers/deployments.ts',
-      'src/manager/api/handlers/services/deployments.ts',
+      'src/manager/api/handlers/deployments/deployments.ts',
     ],
     tests: [/deployments/],
   },
   {
     name: 'permissions',
     sources: [
-      'src/model/permissions.ts',
-      'src/model/scope.ts',
-      'src/cluster/commands/permissions.ts',
-      'src/cluster/commands/retry-rights.ts',
+      'src/model/access/permissions.ts',
+      'src/model/access/scope.ts',
+      'src/cluster/commands/access/permissions.ts',
+      'src/cluster/commands/tasks/retry-rights.ts',
       'src/manager/api/access',
       'src/manager/services/rights.ts',
       'src/manager/shared/roles.ts',

@@ -1,5 +1,5 @@
 import type { Command, Outcome } from '../../../src/model/command.js';
-import type { Task, TaskSpec } from '../../../src/model/model.js';
+import type { Task, TaskSpec } from '../../../src/model/task.js';
 import { fail } from '../failure.js';
 
 const DATE_OPTIONS = ['runAt', 'startDeadline', 'deadline'] as const;

@@ -1,4 +1,3 @@
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/attempts.js';
 import type {
   Command,
   CommandBatch,
@@ -6,9 +5,10 @@ import type {
   Outcome,
   ReportItem,
 } from '../../../src/model/command.js';
-import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/model.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
-import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
+import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/task.js';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/tasks/attempts.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
+import { optionsOf, specOf, withOptions } from '../../../src/model/tasks/spec.js';
 import { decodeValue } from '../../../src/shared/payload.js';
 import { fail } from '../failure.js';
 import { DatesChecker } from './dates.js';

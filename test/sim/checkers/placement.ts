@@ -4,9 +4,13 @@
  * a claimant (see below), or a quarantined task that needs an empty node.
  */
 
-import { excludesNode, isPaced, isPausedFor } from '../../../src/cluster/queries/avoid.js';
-import { findRolloutExclusion } from '../../../src/cluster/queries/probation.js';
-import { hasInstances } from '../../../src/cluster/queries/services.js';
+import {
+  excludesNode,
+  isPaced,
+  isPausedFor,
+} from '../../../src/cluster/queries/nodes/avoidance.js';
+import { findRolloutExclusion } from '../../../src/cluster/queries/services/probation.js';
+import { hasInstances } from '../../../src/cluster/queries/services/services.js';
 import {
   addUsage,
   canColocate,
@@ -14,13 +18,13 @@ import {
   canPlace,
   copyLoad,
   toAmounts,
-} from '../../../src/cluster/state/fit.js';
+} from '../../../src/cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
-import { withOptions } from '../../../src/model/spec.js';
-import type { Reservation } from '../../../src/scheduler/room/reservations.js';
+import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/task.js';
+import { withOptions } from '../../../src/model/tasks/spec.js';
+import type { Reservation } from '../../../src/scheduler/capacity/reservations.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
 import { isBeingStopped, PreemptionChecker } from './preemption.js';

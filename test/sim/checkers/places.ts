@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { NodeId } from '../../../src/model/ids.js';
-import type { Resources, Task } from '../../../src/model/model.js';
 import type { Service } from '../../../src/model/service.js';
+import type { Resources, Task } from '../../../src/model/task.js';
 import { fail } from '../failure.js';
 import { type Live, listLive } from './services.js';
 

@@ -1,11 +1,16 @@
-import { excludesNode } from '../../../src/cluster/queries/avoid.js';
-import { addUsage, canPlace, createLoad, fitsLoad } from '../../../src/cluster/state/fit.js';
+import { excludesNode } from '../../../src/cluster/queries/nodes/avoidance.js';
+import {
+  addUsage,
+  canPlace,
+  createLoad,
+  fitsLoad,
+} from '../../../src/cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import { getStopCause, isAtMostOnce } from '../../../src/model/attempts.js';
 import type { CommandOf } from '../../../src/model/command.js';
 import type { NodeId, TaskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
+import type { Task } from '../../../src/model/task.js';
+import { getStopCause, isAtMostOnce } from '../../../src/model/tasks/attempts.js';
 import type { Placement } from '../../../src/scheduler/pass.js';
 import { fail } from '../failure.js';
 

@@ -1,11 +1,11 @@
 /*
  * The rules of prefetching (docs/reference/placement-rules.md#prefetching), seen from three sides:
  * the committed log, the leader's plans, and what the workers hear and start. None of the checks asks
- * cluster/queries/prefetch.ts.
+ * cluster/queries/tasks/prefetch.ts.
  */
-import { excludesNode } from '../../../src/cluster/queries/avoid.js';
+import { excludesNode } from '../../../src/cluster/queries/nodes/avoidance.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
-import { addLoad, canPlace, copyLoad } from '../../../src/cluster/state/fit.js';
+import { addLoad, canPlace, copyLoad } from '../../../src/cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type {
   ClusterState,
@@ -15,9 +15,9 @@ import type {
 } from '../../../src/cluster/state/state.js';
 import type { AssignedPair, CommandBatch, Outcome } from '../../../src/model/command.js';
 import type { TaskId } from '../../../src/model/ids.js';
-import { placeOf } from '../../../src/model/model.js';
+import { placeOf } from '../../../src/model/task.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
-import { listReservedCapacity } from '../../../src/scheduler/room/reserved-capacity.js';
+import { listReservedCapacity } from '../../../src/scheduler/capacity/reserved-capacity.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
 import { LIMITED_QUEUES } from '../queue-settings.js';

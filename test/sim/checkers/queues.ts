@@ -1,7 +1,7 @@
 import type { CommandBatch, Outcome } from '../../../src/model/command.js';
 import type { Event } from '../../../src/model/event.js';
-import type { TaskSpec } from '../../../src/model/model.js';
 import { type QueuePatch, queueOf } from '../../../src/model/queue.js';
+import type { TaskSpec } from '../../../src/model/task.js';
 import { fail } from '../failure.js';
 
 /** A queue, or one of its groups. */

@@ -9,7 +9,7 @@
 
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch, Outcome } from '../../../src/model/command.js';
-import { hasPassed } from '../../../src/model/probation.js';
+import { hasPassed } from '../../../src/model/services/probation.js';
 import { fail } from '../failure.js';
 
 export interface MailRun {

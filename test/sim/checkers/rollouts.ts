@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { observeAll, selectListed } from '../../../src/cluster/queries/services.js';
+import { observeAll, selectListed } from '../../../src/cluster/queries/services/services.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
 import { asRunning, getVersion, type Service } from '../../../src/model/service.js';

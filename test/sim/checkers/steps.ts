@@ -1,9 +1,9 @@
-import type { Reader } from '../../../src/cluster/queries/workflows.js';
-import { readEntry } from '../../../src/cluster/state/history/records.js';
+import type { Reader } from '../../../src/cluster/queries/workflows/workflows.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
+import { readEntry } from '../../../src/cluster/state/steps/records.js';
 import type { CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
-import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/history.js';
-import type { Task } from '../../../src/model/model.js';
+import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/steps/history.js';
+import type { Task } from '../../../src/model/task.js';
 import { fail } from '../failure.js';
 
 /** Children and their workflows are the only tasks whose ids the cluster chooses. */

@@ -1,7 +1,7 @@
 import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { FINISHED, type FullSpec, type Task } from '../../../src/model/model.js';
 import { queueOf } from '../../../src/model/queue.js';
-import { optionsOf, withOptions } from '../../../src/model/spec.js';
+import { FINISHED, type FullSpec, type Task } from '../../../src/model/task.js';
+import { optionsOf, withOptions } from '../../../src/model/tasks/spec.js';
 import { fail } from '../failure.js';
 import type { Ledger } from './ledger.js';
 

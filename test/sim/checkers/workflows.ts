@@ -1,8 +1,8 @@
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch, Outcome } from '../../../src/model/command.js';
 import type { Event } from '../../../src/model/event.js';
-import { isTaskEvent } from '../../../src/model/kind.js';
-import type { TaskSpec } from '../../../src/model/model.js';
+import type { TaskSpec } from '../../../src/model/task.js';
+import { isTaskEvent } from '../../../src/model/tasks/kind.js';
 import { fromTemplate } from '../../../src/model/workflow.js';
 import { fail } from '../failure.js';
 import { isInstanceId } from './services.js';

@@ -18,7 +18,7 @@ import { BACKUP_FORMAT } from '../../../src/manager/backups/header.js';
 import { readUnapplied, replayLog } from '../../../src/manager/bootstrap/replay.js';
 import { planTimeline, type RestoreFindings } from '../../../src/manager/bootstrap/restore.js';
 import { beginTimeline, createCheckpoint } from '../../../src/manager/bootstrap/timeline.js';
-import { type KnownBook, Members } from '../../../src/manager/members/members.js';
+import { type KnownBook, Members } from '../../../src/manager/membership/known-managers.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
 import { isVersionUnset } from '../../../src/model/versions.js';
 import { silentLogger } from '../../../src/shared/logger.js';
@@ -31,7 +31,7 @@ import {
 } from '../../../src/worker/executors/executor.js';
 import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
 import { type Handlers, Worker } from '../../../src/worker/index.js';
-import { fillStorage } from '../../../storage/fill.js';
+import { fillStorage } from '../../../storage/fill-from-snapshot.js';
 import type { Storage } from '../../../storage/storage.js';
 import { configOf, founded } from '../../bootstrapped.js';
 import { type CallHooks, type ServerTable, SimCallPort } from '../calls.js';

@@ -6,7 +6,7 @@
  * starts a worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of
  * their inputs.
  */
-import { chooseStart } from '../../../src/manager/bootstrap/counters.js';
+import { chooseStart } from '../../../src/manager/bootstrap/timeline-counters.js';
 import t from '../../exact-tap.js';
 import { exclusiveProgram } from '../programs.js';
 import { type SimBackup, TimelineCluster } from './cluster.js';

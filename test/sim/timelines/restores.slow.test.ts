@@ -7,7 +7,7 @@
  * in milliseconds. `exclusiveProgram` takes a key, a running time and a lease.
  */
 
-import { RESTORE_REASON } from '../../../src/model/attempts.js';
+import { RESTORE_REASON } from '../../../src/model/tasks/attempts.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
 import { exclusiveProgram } from '../programs.js';

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createHttpTransport, type Transport } from '../../../src/client/index.js';
-import { RETRYABLE_CODES } from '../../../src/client/retry.js';
+import { RETRYABLE_CODES } from '../../../src/client/transport/retry.js';
 import type { ResponseOf } from '../../../src/protocol/http.js';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import type { RequestResult } from '../../../src/protocol/transport.js';

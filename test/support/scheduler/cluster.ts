@@ -1,6 +1,6 @@
 /** The real `apply` and scheduler of a build, without log, disk or network. */
 import { join } from 'node:path';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, taskId } from '../../../src/model/ids.js';
@@ -9,25 +9,25 @@ import type { Placement } from '../../../src/scheduler/pass.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 
 export type Build = typeof import('../../../src/cluster/commands/apply.js') &
-  typeof import('../../../src/cluster/commands/spec.js') &
+  typeof import('../../../src/cluster/commands/tasks/spec.js') &
   typeof import('../../../src/cluster/state/state.js') &
   typeof import('../../../src/cluster/state/usage.js') &
-  typeof import('../../../src/cluster/queries/trouble.js') &
+  typeof import('../../../src/cluster/queries/nodes/failing-nodes.js') &
   typeof import('../../../src/scheduler/timers.js') &
   typeof import('../../../src/model/node.js') &
-  typeof import('../../../src/model/model.js') &
+  typeof import('../../../src/model/task.js') &
   typeof import('../../../src/model/versions.js') &
   typeof import('../../../src/scheduler/scheduler.js');
 
 export async function loadBuild(root: string): Promise<Build> {
   const files = [
     'cluster/commands/apply',
-    'cluster/commands/spec',
+    'cluster/commands/tasks/spec',
     'cluster/state/state',
     'cluster/state/usage',
-    'cluster/queries/trouble',
+    'cluster/queries/nodes/failing-nodes',
     'scheduler/timers',
-    'model/model',
+    'model/task',
     'model/node',
     'model/versions',
     'scheduler/scheduler',

@@ -1,5 +1,5 @@
 /** Replays a trace of tasks, either until the cluster is full or at their times of arrival. */
-import { Heap } from '../../../src/cluster/state/heap.js';
+import { Heap } from '../../../src/cluster/state/util/heap.js';
 import type { NodeSpec } from '../../../src/model/node.js';
 import type { ReplayCluster, Request } from './cluster.js';
 

@@ -1,5 +1,5 @@
 /** Random situations with failing tasks, played in virtual time on the real state and scheduler. */
-import { Heap } from '../../../src/cluster/state/heap.js';
+import { Heap } from '../../../src/cluster/state/util/heap.js';
 import type { Command } from '../../../src/model/command.js';
 import { SimRandom } from '../../sim/random.js';
 import { type Build, ReplayCluster } from './cluster.js';

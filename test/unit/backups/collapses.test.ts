@@ -4,9 +4,9 @@
  */
 
 import { listBackups } from '../../../src/backups/catalog.js';
-import { listCollapses } from '../../../src/backups/collapses.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import { prune } from '../../../src/backups/retention.js';
+import { listCollapses } from '../../../src/backups/shrunken-backups.js';
 import { toPart, writeManifest } from '../../../src/backups/upload.js';
 import type { BackupManifest } from '../../../src/model/backups/store.js';
 import { createMemoryStore } from '../../backups/memory-store.js';

@@ -17,7 +17,6 @@ import {
   unmarkServing,
   writeAccess,
 } from '../../../src/agent/files.js';
-import { freePort } from '../../../src/cli/lib/children.js';
 import { resolveTarget } from '../../../src/cli/lib/command.js';
 import {
   chooseLocalAgent,
@@ -29,7 +28,8 @@ import {
 } from '../../../src/cli/lib/config/agents.js';
 import { findPeers } from '../../../src/cli/lib/config/local-peers.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
-import { createHttpTransport } from '../../../src/client/http-call.js';
+import { freePort } from '../../../src/cli/lib/processes/children.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.js';
 import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
 import t from '../../exact-tap.js';
 

@@ -18,7 +18,7 @@ import { buffer } from 'node:stream/consumers';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import tar from 'tar-stream';
 import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
-import { type Machine, parseClusterFile } from '../../../src/installer/file.js';
+import { type Machine, parseClusterFile } from '../../../src/installer/cluster-file.js';
 import { openRelease, placeDependencies } from '../../../src/installer/release.js';
 import { openRuntime, PINNED_NODE } from '../../../src/installer/runtime.js';
 import { formatSettings, listChangedSettings } from '../../../src/installer/settings.js';

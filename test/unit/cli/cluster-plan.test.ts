@@ -8,11 +8,12 @@
  * have run the prepare script "first". The step `update` rewrites files without a restart, and
  * `confirm` finishes an interrupted step.
  */
-import { describeInterruptions, type RunningTask } from '../../../src/installer/describe.js';
-import { checkReplacedDisks } from '../../../src/installer/disks.js';
-import type { LedCluster, MachineFacts, Reached } from '../../../src/installer/facts.js';
-import { makePlan } from '../../../src/installer/make-plan.js';
-import { planProbes } from '../../../src/installer/ports.js';
+
+import { checkReplacedDisks } from '../../../src/installer/machines/disks.js';
+import { planProbes } from '../../../src/installer/machines/ports.js';
+import { describeInterruptions, type RunningTask } from '../../../src/installer/plan/describe.js';
+import type { LedCluster, MachineFacts, Reached } from '../../../src/installer/plan/facts.js';
+import { makePlan } from '../../../src/installer/plan/make-plan.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import {

@@ -1,6 +1,6 @@
 /** `quorate cluster apply` asks a real leader, under virtual time, before it restarts a manager. */
-import { makePlan } from '../../../src/installer/make-plan.js';
-import { EMPTY_PLAN } from '../../../src/installer/plan.js';
+import { makePlan } from '../../../src/installer/plan/make-plan.js';
+import { EMPTY_PLAN } from '../../../src/installer/plan/plan.js';
 import { type RunContext, StepRunner } from '../../../src/installer/steps.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

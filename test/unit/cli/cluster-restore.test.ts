@@ -7,7 +7,7 @@
  * `unreached`. `facts` overrides what is found on a machine. The `check` functions return their
  * refusals. A drill restores a copy beside the real cluster.
  */
-import { clusterDigest } from '../../../src/client/fetch-ca.js';
+import { clusterDigest } from '../../../src/client/access/fetch-ca.js';
 import {
   describeRestore,
   hasOldAddress,
@@ -22,9 +22,9 @@ import {
   type OldManager,
   planRestore,
 } from '../../../src/installer/backups/plan.js';
-import type { RestoreRecord } from '../../../src/installer/facts.js';
-import { parseClusterFile } from '../../../src/installer/file.js';
-import { type CurrentStore, planStore } from '../../../src/installer/store-plan.js';
+import { parseClusterFile } from '../../../src/installer/cluster-file.js';
+import { type CurrentStore, planStore } from '../../../src/installer/plan/backup-store.js';
+import type { RestoreRecord } from '../../../src/installer/plan/facts.js';
 import { DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
 import t from '../../exact-tap.js';
 import { formatStep, leaderless, toSituation } from './cluster-story.js';

@@ -2,11 +2,17 @@
  * Turns a short story, such as `{ members: 'a1 a2 a3', down: 'a2' }`, into the situation from which
  * `quorate cluster apply` makes its plan. Whatever a story does not mention is healthy.
  */
-import { setAsideDiskless } from '../../../src/installer/disks.js';
-import type { LedCluster, MachineFacts, Reached, Unreached } from '../../../src/installer/facts.js';
-import type { Machine } from '../../../src/installer/file.js';
+
+import type { Machine } from '../../../src/installer/cluster-file.js';
 import { type Role, runsManager, runsWorker } from '../../../src/installer/layout.js';
-import { listNames, type Situation, type Step } from '../../../src/installer/plan.js';
+import { setAsideDiskless } from '../../../src/installer/machines/disks.js';
+import type {
+  LedCluster,
+  MachineFacts,
+  Reached,
+  Unreached,
+} from '../../../src/installer/plan/facts.js';
+import { listNames, type Situation, type Step } from '../../../src/installer/plan/plan.js';
 import { formatSettings, getApiUrl } from '../../../src/installer/settings.js';
 
 export const [OLD, NEW] = ['0.6.0-aaaa', '0.7.0-bbbb'];

@@ -1,8 +1,8 @@
 /** Which volumes `cluster apply --restore` leaves to the user. e2e/backups has the real restores. */
 
 import { LostVolumes } from '../../../src/installer/backups/volumes.js';
-import type { RestoreRecord } from '../../../src/installer/facts.js';
-import type { Machine } from '../../../src/installer/file.js';
+import type { Machine } from '../../../src/installer/cluster-file.js';
+import type { RestoreRecord } from '../../../src/installer/plan/facts.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import t from '../../exact-tap.js';
 

@@ -17,7 +17,7 @@ import {
 } from '../../../src/cli/lib/config/configuration.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
 import { prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
-import { nearest } from '../../../src/protocol/nearest.js';
+import { nearest } from '../../../src/protocol/did-you-mean.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { packageRoot } from '../../support/package-root.js';

@@ -6,8 +6,8 @@
  */
 
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
-import { createHttpTransport } from '../../../src/client/http-call.js';
-import { readConsoleKey } from '../../../src/manager/keys/console.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.js';
+import { readConsoleKey } from '../../../src/manager/keys/console-key.js';
 import t from '../../exact-tap.js';
 import { isProblem, sendRequest, serve } from '../manager/http-helpers.js';
 import { EMPTY_INPUT, InProcessCluster } from '../manager/in-process.js';

@@ -1,8 +1,8 @@
 /** The help and the docs agree with the code. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { parseDurationFlag } from '../../../src/cli/lib/flags/parse.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { taskId } from '../../../src/model/ids.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
 import { EXIT } from '../../../src/terminal/exit.js';

@@ -1,7 +1,7 @@
 /** Every flag is obeyed or refused, in the whole tree of commands. */
 import type { Command, Option } from 'commander';
 import { COMMANDS } from '../../../src/cli/commands.js';
-import { CONNECTION_FLAGS, listOwnFlags } from '../../../src/cli/lib/flag-use.js';
+import { CONNECTION_FLAGS, listOwnFlags } from '../../../src/cli/lib/flags/unused-flags.js';
 import { ListCommand } from '../../../src/cli/lib/list-command.js';
 import { program } from '../../../src/cli/program.js';
 import t from '../../exact-tap.js';

@@ -98,7 +98,7 @@ for (const [[verb, ...more], packages] of CLIENT_COMMANDS)
   t.test(`${verb} loads only the client and its output code`, async (t) => {
     const loaded = await loadedBy(t, [verb as string, '--request-timeout', '1ms', ...more]);
 
-    t.ok(loaded.files.includes('src/client/http-call.js'), 'it tried to send a request');
+    t.ok(loaded.files.includes('src/client/transport/http-call.js'), 'it tried to send a request');
     t.strictSame(loaded.packages, packages);
     t.strictSame(
       loaded.files.filter((file) => SERVER_MODULES.test(file)),

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { parseClusterFile } from '../../../src/installer/file.js';
+import { parseClusterFile } from '../../../src/installer/cluster-file.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
 import { UsageError } from '../../../src/terminal/exit.js';

@@ -1,24 +1,24 @@
 /** What the CLI prints for tables and tasks, its exit codes, and the task lines that it reads. */
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import { formatFailure, toTaskExitCode } from '../../../src/cli/commands/run.js';
+import handlers from '../../../src/cli/lib/sample-handlers.js';
+import { formatTaskState } from '../../../src/cli/lib/tasks/progress.js';
+import { parseTaskLine } from '../../../src/cli/lib/tasks/submit-file.js';
 import {
   formatLabels,
   formatRun,
   formatTaskDetail,
   formatTaskTable,
-} from '../../../src/cli/lib/describe.js';
-import { formatProgressLine } from '../../../src/cli/lib/progress.js';
-import handlers from '../../../src/cli/lib/sample-handlers.js';
-import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
-import { parseTaskLine } from '../../../src/cli/lib/task-lines.js';
-import { formatTaskState } from '../../../src/cli/lib/task-progress.js';
-import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
+} from '../../../src/cli/lib/text/describe.js';
+import { formatProgressLine } from '../../../src/cli/lib/text/progress-bar.js';
+import { formatFields, formatTable } from '../../../src/cli/lib/text/table.js';
+import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
-import { pluralize } from '../../../src/model/counts.js';
 import { taskId } from '../../../src/model/ids.js';
-import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { TASK_ROWS } from '../../../src/model/options/task.js';
-import { optionsOf } from '../../../src/model/spec.js';
+import { TASK_OPTIONS } from '../../../src/model/task.js';
+import { optionsOf } from '../../../src/model/tasks/spec.js';
+import { pluralize } from '../../../src/model/text/counts.js';
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
 import {
   type Explanation,

@@ -6,8 +6,8 @@ import {
   parseManagerAddresses,
   parseMemoryMiB,
   parsePair,
-} from '../../../src/cli/lib/parse.js';
-import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
+} from '../../../src/cli/lib/flags/parse.js';
+import { buildTaskRequest } from '../../../src/cli/lib/tasks/flags.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import {
   EXIT,

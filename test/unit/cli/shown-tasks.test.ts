@@ -1,16 +1,16 @@
 /** How tasks are presented: the names of pending states, attempts, and the axis of a timeline. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { formatConditionNote } from '../../../src/cli/lib/describe.js';
-import { getShownAttempt, groupRuns } from '../../../src/model/attempts.js';
-import type { AttemptOutcome } from '../../../src/model/model.js';
+import { formatConditionNote } from '../../../src/cli/lib/text/describe.js';
 import { PENDING_REASONS } from '../../../src/model/queue.js';
+import type { AttemptOutcome } from '../../../src/model/task.js';
+import { getShownAttempt, groupRuns } from '../../../src/model/tasks/attempts.js';
 import {
   listReasons,
   matchesPendingFilter,
   PENDING_CONDITIONS,
-} from '../../../src/model/task-condition.js';
-import { getPosition, layOutAxis, type Period } from '../../../src/model/time-axis.js';
+} from '../../../src/model/tasks/condition.js';
+import { getPosition, layOutAxis, type Period } from '../../../src/model/text/time-axis.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 

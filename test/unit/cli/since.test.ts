@@ -1,5 +1,5 @@
-import { clusterNowMs, parseSince } from '../../../src/cli/lib/date.js';
-import { resolveFilter } from '../../../src/cli/lib/task-filter.js';
+import { clusterNowMs, parseSince } from '../../../src/cli/lib/cluster-clock.js';
+import { resolveFilter } from '../../../src/cli/lib/tasks/filter.js';
 import t from '../../exact-tap.js';
 
 t.test('--since takes a duration', async (t) => {

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import { COMMANDS } from '../../../src/cli/commands.js';
-import { getFullName } from '../../../src/cli/lib/flag-use.js';
+import { getFullName } from '../../../src/cli/lib/flags/unused-flags.js';
 import { program } from '../../../src/cli/program.js';
 import { Client } from '../../../src/client/client.js';
 import { QuorateClient } from '../../../src/client/quorate-client.js';

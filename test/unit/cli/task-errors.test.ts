@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RECORD_LOST } from '../../../src/model/model.js';
-import { STEP_MOVED } from '../../../src/model/probation.js';
-import { UNDO_FAILED } from '../../../src/model/undo.js';
+import { STEP_MOVED } from '../../../src/model/services/probation.js';
+import { UNDO_FAILED } from '../../../src/model/steps/undo.js';
+import { RECORD_LOST } from '../../../src/model/task.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
 import { CLI_CODES } from '../../../src/terminal/exit.js';
 import t from '../../exact-tap.js';

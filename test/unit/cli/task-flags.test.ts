@@ -1,6 +1,6 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
 
-import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
+import { buildTaskRequest } from '../../../src/cli/lib/tasks/flags.js';
 import { ANONYMOUS, permissionDenied } from '../../../src/manager/shared/roles.js';
 import t from '../../exact-tap.js';
 

@@ -1,7 +1,7 @@
 /** The output of a workflow's tasks, from a scripted cluster. */
 import { setImmediate } from 'node:timers/promises';
-import { createLinePrinter, WorkflowLogs } from '../../../src/cli/lib/workflow-logs.js';
-import type { LogOptions } from '../../../src/client/logs.js';
+import { createLinePrinter, WorkflowLogs } from '../../../src/cli/lib/workflows/logs.js';
+import type { LogOptions } from '../../../src/client/tasks/logs.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { WorkflowTask } from '../../../src/protocol/schemas/workflows.js';
 import t from '../../exact-tap.js';

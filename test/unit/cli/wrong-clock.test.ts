@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { updateClusterClock } from '../../../src/cli/lib/date.js';
+import { updateClusterClock } from '../../../src/cli/lib/cluster-clock.js';
 import { program } from '../../../src/cli/program.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';

@@ -3,8 +3,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
-import type { TaskFlags } from '../../../src/cli/lib/task-flags.js';
-import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
+import type { TaskFlags } from '../../../src/cli/lib/tasks/flags.js';
+import { readWorkflowFile } from '../../../src/cli/lib/workflows/file.js';
 import { UsageError } from '../../../src/terminal/exit.js';
 import t from '../../exact-tap.js';
 

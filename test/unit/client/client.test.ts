@@ -9,7 +9,7 @@
  */
 
 import { createHttpTransport, QuorateClient } from '../../../src/client/index.js';
-import { Managers } from '../../../src/client/managers.js';
+import { Managers } from '../../../src/client/managers/find-leader.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { Worker } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';

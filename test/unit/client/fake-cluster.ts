@@ -1,5 +1,6 @@
-import { LineQueue } from '../../../src/client/lines.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { LineQueue } from '../../../src/client/transport/line-queue.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
+import type { ClusterRef } from '../../../src/protocol/cluster-timeline.js';
 import {
   type ErrorCode,
   errorToProblem,
@@ -15,7 +16,6 @@ import type {
   RegisterBody,
   ReportsBody,
 } from '../../../src/protocol/schemas/workers.js';
-import type { ClusterRef } from '../../../src/protocol/timeline.js';
 import type { RequestResult, Transport } from '../../../src/protocol/transport.js';
 import type { Clock } from '../../../src/shared/clock.js';
 import { decodeToValues } from '../../../src/shared/payload.js';

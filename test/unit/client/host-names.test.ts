@@ -1,6 +1,6 @@
 /** The lookups of host names, with a name server that answers when the test tells it to. */
 import dns, { type LookupAddress } from 'node:dns';
-import { createHttpTransport } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.js';
 import { HostNames } from '../../../src/shared/host-names.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';

@@ -10,10 +10,10 @@ import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import { promisify } from 'node:util';
-import { createHttpTransport } from '../../../src/client/http-call.js';
-import { Managers } from '../../../src/client/managers.js';
+import { Managers } from '../../../src/client/managers/find-leader.js';
 import { QuorateClient } from '../../../src/client/quorate-client.js';
-import { encodeTarget } from '../../../src/client/request.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.js';
+import { encodeTarget } from '../../../src/client/transport/request.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { systemRandom } from '../../../src/shared/random.js';
@@ -324,7 +324,7 @@ t.test('a handshake keeps the process running only while a call waits for it', a
   // Fake timers keep no process running, and they never end the handshake with the mute server.
   const program = `
     import { mock } from 'node:test';
-    import { createHttpTransport } from '${new URL('../../../src/client/http-call.js', import.meta.url)}';
+    import { createHttpTransport } from '${new URL('../../../src/client/transport/http-call.js', import.meta.url)}';
     mock.timers.enable({ apis: ['setTimeout'] });
     const transport = createHttpTransport({ trust: async () => ({}) });
     const call = (address, options) =>

@@ -1,6 +1,6 @@
 /** How the HTTP transport reads a stream of JSON lines, from real servers on loopback. */
 
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';

@@ -7,8 +7,8 @@
  */
 
 import { QuorateClient } from '../../../src/client/index.js';
-import { createAddressPolicy } from '../../../src/client/learned-address.js';
-import { parseResponse } from '../../../src/client/response.js';
+import { createAddressPolicy } from '../../../src/client/managers/learned-address.js';
+import { parseResponse } from '../../../src/client/transport/response.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import { sleep } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';

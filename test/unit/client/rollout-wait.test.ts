@@ -1,4 +1,4 @@
-import { waitForRollout } from '../../../src/client/rollout.js';
+import { waitForRollout } from '../../../src/client/services/rollout.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';

@@ -10,11 +10,11 @@
 
 import { randomBytes } from 'node:crypto';
 import { QuorateClient, QuorateError } from '../../../src/client/index.js';
-import { Managers } from '../../../src/client/managers.js';
-import { RETRYABLE_CODES } from '../../../src/client/retry.js';
-import { SubmitBatcher } from '../../../src/client/submit-batcher.js';
-import { estimateBytes, withPayload } from '../../../src/client/task-payloads.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
+import { Managers } from '../../../src/client/managers/find-leader.js';
+import { estimateBytes, withPayload } from '../../../src/client/tasks/payloads.js';
+import { SubmitBatcher } from '../../../src/client/tasks/submit-batcher.js';
+import { RETRYABLE_CODES } from '../../../src/client/transport/retry.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { decodeValue } from '../../../src/shared/payload.js';

@@ -1,4 +1,4 @@
-import { AttemptLogs } from '../../../src/cluster/state/history/attempt-logs.js';
+import { AttemptLogs } from '../../../src/cluster/state/steps/attempt-logs.js';
 import { epoch, nodeId, taskId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';
 

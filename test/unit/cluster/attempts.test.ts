@@ -9,10 +9,10 @@
  */
 
 import { toAssignment } from '../../../src/cluster/queries/views.js';
-import { listTrouble } from '../../../src/manager/alerts/trouble.js';
+import { listTrouble } from '../../../src/manager/alerts/failing-nodes.js';
+import { EVERYTHING } from '../../../src/model/access/scope.js';
 import type { ReportItem } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { EVERYTHING } from '../../../src/model/scope.js';
 import t from '../../exact-tap.js';
 import { Cluster, item, NOTHING, readInline, submit } from './helpers.js';
 

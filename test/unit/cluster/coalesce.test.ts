@@ -8,10 +8,10 @@
  * batch.
  */
 
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import type { NodeEntry } from '../../../src/cluster/state/entries.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { Unique } from '../../../src/model/model.js';
+import type { Unique } from '../../../src/model/task.js';
 import t from '../../exact-tap.js';
 import { Cluster, changesIn, handler, item, submit } from './helpers.js';
 

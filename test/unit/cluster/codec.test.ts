@@ -17,16 +17,16 @@ import {
   encodeUnfinishedPack,
 } from '../../../src/cluster/codec/records.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { NODES } from '../../../src/cluster/state/entities.js';
 import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import type { Command, CommandBatch } from '../../../src/model/command.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
-import type { FullTask, TaskStatus } from '../../../src/model/model.js';
-import { type Attempt, type Json, NO_RESULT } from '../../../src/model/model.js';
-import { specOf, withStatus } from '../../../src/model/spec.js';
+import type { FullTask, TaskStatus } from '../../../src/model/task.js';
+import { type Attempt, type Json, NO_RESULT } from '../../../src/model/task.js';
+import { specOf, withStatus } from '../../../src/model/tasks/spec.js';
 import t from '../../exact-tap.js';
 import { bare, handler, item, readInline, register, submit } from './helpers.js';
 

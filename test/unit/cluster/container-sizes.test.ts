@@ -7,7 +7,7 @@
  */
 
 import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { RELEASE_MARK } from '../../../src/model/features.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import t from '../../exact-tap.js';
 import { checkInvariants } from '../../invariants.js';
 import { bare, submit } from './helpers.js';

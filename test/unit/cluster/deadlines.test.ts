@@ -9,7 +9,7 @@
  * 2, 3 and so on.
  */
 
-import { MAX_RELEASED_PER_BATCH } from '../../../src/cluster/state/queue.js';
+import { MAX_RELEASED_PER_BATCH } from '../../../src/cluster/state/queues/waiting-tasks.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';

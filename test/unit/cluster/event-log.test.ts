@@ -19,7 +19,7 @@ import { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { type Event, getEventType } from '../../../src/model/event.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { withOptions } from '../../../src/model/spec.js';
+import { withOptions } from '../../../src/model/tasks/spec.js';
 import t from '../../exact-tap.js';
 import { Cluster, changesIn, handler, Replica, submit } from './helpers.js';
 

@@ -1,5 +1,5 @@
 /**
- * A field is declared in one table (model/model.ts) and nowhere else. This file adds a new field to
+ * A field is declared in one table (model/task.ts) and nowhere else. This file adds a new field to
  * each table, then loads the rest of src/cluster, and checks that the field appears wherever tasks,
  * attempts, results and nodes do.
  *
@@ -8,6 +8,8 @@
  */
 
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
+import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.js';
 import {
   NEW_ATTEMPT,
   NEW_STATUS,
@@ -20,9 +22,7 @@ import {
   TASK_OPTIONS,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
-} from '../../../src/model/model.js';
-import { NODE_SPEC } from '../../../src/model/node.js';
-import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.js';
+} from '../../../src/model/task.js';
 import t from '../../exact-tap.js';
 
 for (const table of [
@@ -50,10 +50,10 @@ Object.assign(REQUEST_ROWS, {
 
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, readInline, register, submit } = await import('./helpers.js');
-const { readTexts } = await import('../../../src/cluster/state/texts.js');
-const { withOptions } = await import('../../../src/model/spec.js');
+const { readTexts } = await import('../../../src/cluster/state/tasks/inputs-on-disk.js');
+const { withOptions } = await import('../../../src/model/tasks/spec.js');
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
-const { specFromRequest } = await import('../../../src/cluster/commands/spec.js');
+const { specFromRequest } = await import('../../../src/cluster/commands/tasks/spec.js');
 const { toClusterTime } = await import('../../../src/model/dates.js');
 const { nodeId, taskId } = await import('../../../src/model/ids.js');
 const { toAssignment, findTask, nodeView, taskView } = await import(

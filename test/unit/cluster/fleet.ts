@@ -1,12 +1,12 @@
 /** Nodes that run and fail tasks in virtual time, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
-import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
+import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { findDegradedNodes } from '../../../src/cluster/queries/nodes/failing-nodes.js';
 import type { Command } from '../../../src/model/command.js';
-import { RELEASE_MARK } from '../../../src/model/features.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
 import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
+import type { Task } from '../../../src/model/task.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';

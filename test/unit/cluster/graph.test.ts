@@ -8,18 +8,18 @@
  */
 
 import { randomBytes } from 'node:crypto';
-import { toTemplate } from '../../../src/cluster/commands/links.js';
-import { MAX_WORK_PER_BATCH } from '../../../src/cluster/commands/members.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
+import { MAX_WORK_PER_BATCH } from '../../../src/cluster/commands/workflows/end-tasks.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
-import { listResults } from '../../../src/cluster/queries/workflows.js';
+import { listResults } from '../../../src/cluster/queries/workflows/workflows.js';
 import { payloadStorageBytes, stateBytes } from '../../../src/cluster/state/usage.js';
-import { toWorkflowTask, withLinks } from '../../../src/manager/specs/links.js';
+import { toWorkflowTask, withLinks } from '../../../src/manager/tasks/dependencies.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import type { FullSpec } from '../../../src/model/model.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
+import type { FullSpec } from '../../../src/model/task.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
 import { countTasks } from '../../../src/model/workflow.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { encodeValue } from '../../../src/shared/payload.js';

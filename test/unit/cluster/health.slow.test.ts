@@ -17,17 +17,17 @@
  */
 
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { queueView } from '../../../src/cluster/queries/queues.js';
-import { findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { findDegradedNodes } from '../../../src/cluster/queries/nodes/failing-nodes.js';
+import { queueView } from '../../../src/cluster/queries/queues/queues.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { FAILURE_RATE_BYTES } from '../../../src/cluster/state/sizes.js';
 import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
-import { listTrouble } from '../../../src/manager/alerts/trouble.js';
+import { listTrouble } from '../../../src/manager/alerts/failing-nodes.js';
 import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
+import { EVERYTHING } from '../../../src/model/access/scope.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { handlerOf, type Task } from '../../../src/model/model.js';
-import { EVERYTHING } from '../../../src/model/scope.js';
+import { handlerOf, type Task } from '../../../src/model/task.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';

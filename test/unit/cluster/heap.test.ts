@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { Heap } from '../../../src/cluster/state/heap.js';
+import { Heap } from '../../../src/cluster/state/util/heap.js';
 import t from '../../exact-tap.js';
 
 interface Item {

@@ -5,15 +5,13 @@ import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
 import { decodePack, FINISHED_RANGE } from '../../../src/cluster/codec/records.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
-import { readHistory } from '../../../src/cluster/queries/history.js';
+import { readHistory } from '../../../src/cluster/queries/steps/history.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { liveRecords, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import type { EventLog } from '../../../src/cluster/state/event-log.js';
-import { closePack, type FinishedTasks } from '../../../src/cluster/state/finished.js';
-import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
+import type { EventLog } from '../../../src/cluster/state/events/log.js';
 import { RESTORE_RANGES, StateRestorer } from '../../../src/cluster/state/restore.js';
 import {
   type ApplyResult,
@@ -22,7 +20,9 @@ import {
   createState,
   type RecordLookup,
 } from '../../../src/cluster/state/state.js';
-import { hasTexts, readTexts } from '../../../src/cluster/state/texts.js';
+import { closePack, type FinishedTasks } from '../../../src/cluster/state/tasks/finished.js';
+import { hasTexts, readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
+import { payloadsOf, readPayload } from '../../../src/cluster/state/tasks/payloads.js';
 import type {
   Command,
   CommandBatch,
@@ -31,19 +31,19 @@ import type {
   ReportItem,
 } from '../../../src/model/command.js';
 import type { Event } from '../../../src/model/event.js';
-import type { EntryWrite, HistoryWrite } from '../../../src/model/history.js';
 import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
+import type { Capabilities, NodeSpec } from '../../../src/model/node.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
+import type { EntryWrite, HistoryWrite } from '../../../src/model/steps/history.js';
 import type {
   AttemptResult,
   FullTask,
   Resources,
   Task,
   TaskTemplate,
-} from '../../../src/model/model.js';
-import type { Capabilities, NodeSpec } from '../../../src/model/node.js';
-import { NODE_SPEC } from '../../../src/model/node.js';
-import type { PayloadReader } from '../../../src/model/payload.js';
-import { createSpec } from '../../../src/model/spec.js';
+} from '../../../src/model/task.js';
+import type { PayloadReader } from '../../../src/model/tasks/payload.js';
+import { createSpec } from '../../../src/model/tasks/spec.js';
 import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { encodeValue } from '../../../src/shared/payload.js';

@@ -10,17 +10,21 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import { toTemplate } from '../../../src/cluster/commands/links.js';
-import { getStepKey, listChildResults, readHistory } from '../../../src/cluster/queries/history.js';
-import { checkpointViews } from '../../../src/cluster/queries/history-views.js';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
+import {
+  getStepKey,
+  listChildResults,
+  readHistory,
+} from '../../../src/cluster/queries/steps/history.js';
+import { checkpointViews } from '../../../src/cluster/queries/steps/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command, CommandOf } from '../../../src/model/command.js';
-import type { EntryWrite } from '../../../src/model/history.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { type TaskTemplate, WORKFLOW_RUN } from '../../../src/model/model.js';
-import type { SerializedValue } from '../../../src/model/payload.js';
 import { queueOf } from '../../../src/model/queue.js';
+import type { EntryWrite } from '../../../src/model/steps/history.js';
+import { type TaskTemplate, WORKFLOW_RUN } from '../../../src/model/task.js';
+import type { SerializedValue } from '../../../src/model/tasks/payload.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

@@ -10,10 +10,10 @@
  * are bounds for a heuristic, not exact results.
  */
 
-import { listTrouble } from '../../../src/manager/alerts/trouble.js';
+import { listTrouble } from '../../../src/manager/alerts/failing-nodes.js';
+import { EVERYTHING } from '../../../src/model/access/scope.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
-import { EVERYTHING } from '../../../src/model/scope.js';
+import type { Task } from '../../../src/model/task.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { createHalfFull, Fleet, failIf, run as forHandler, on, START } from './fleet.js';

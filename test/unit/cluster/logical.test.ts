@@ -6,24 +6,24 @@
  */
 
 import * as codec from '../../../src/cluster/codec/records.js';
-import { closePack } from '../../../src/cluster/state/finished.js';
-import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
+import { COMPARED_RANGES } from '../../../src/cluster/state/comparable-records.js';
 import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
+import { closePack } from '../../../src/cluster/state/tasks/finished.js';
 import { DigestBuilder } from '../../../src/manager/replica/digest.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
+import { QUEUE_SETTINGS } from '../../../src/model/queue.js';
+import { NEW_SCHEDULE } from '../../../src/model/schedule.js';
+import { DEFAULT_SETTINGS } from '../../../src/model/settings.js';
 import {
   type FullTask,
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
   STORED_OPTIONS,
-} from '../../../src/model/model.js';
-import { NODE_SPEC } from '../../../src/model/node.js';
-import { QUEUE_SETTINGS } from '../../../src/model/queue.js';
-import { NEW_SCHEDULE } from '../../../src/model/schedule.js';
-import { DEFAULT_SETTINGS } from '../../../src/model/settings.js';
-import { createTask, withOptions, withStatus } from '../../../src/model/spec.js';
+} from '../../../src/model/task.js';
+import { createTask, withOptions, withStatus } from '../../../src/model/tasks/spec.js';
 import t from '../../exact-tap.js';
 import { BLANK_SPEC, Replica, submit } from './helpers.js';
 

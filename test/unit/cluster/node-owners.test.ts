@@ -4,7 +4,7 @@
  * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
  */
 
-import { MAX_NODE_OWNERS, type Token } from '../../../src/model/access.js';
+import { MAX_NODE_OWNERS, type Token } from '../../../src/model/access/credentials.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';

@@ -1,22 +1,22 @@
 /**
  * The newest record of finished tasks, called the *open pack*, takes further tasks after it has been
- * written (src/cluster/state/finished.ts).
+ * written (src/cluster/state/tasks/finished.ts).
  */
 import type { Entry } from '../../../raft/entry.js';
 import { logIndex, NO_TERM } from '../../../raft/ids.js';
 import { decodeFinishedHeader, finishedKey } from '../../../src/cluster/codec/records.js';
 import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { FinishedSearch } from '../../../src/cluster/queries/finished-search.js';
-import { ANY_TASK } from '../../../src/cluster/queries/pages.js';
+import { FinishedSearch } from '../../../src/cluster/queries/tasks/finished-search.js';
+import { ANY_TASK } from '../../../src/cluster/queries/tasks/list.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { readRecord } from '../../../src/cluster/state/finished.js';
 import { FinishedPreload } from '../../../src/cluster/state/restore.js';
+import { readRecord } from '../../../src/cluster/state/tasks/finished.js';
 import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
 import { DigestBuilder } from '../../../src/manager/replica/digest.js';
+import { EVERYTHING } from '../../../src/model/access/scope.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
-import { EVERYTHING } from '../../../src/model/scope.js';
 import type { Head } from '../../../storage/head.js';
 import t from '../../exact-tap.js';
 import { Replica, submit } from './helpers.js';

@@ -6,8 +6,8 @@
  * the latest batch, where `placeable` wakes the scheduler.
  */
 
-import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
-import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
+import { MAX_PAUSES } from '../../../src/cluster/commands/queues/pause.js';
+import { longestWaitSinceMs } from '../../../src/cluster/state/queues/start-order.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';

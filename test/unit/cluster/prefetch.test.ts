@@ -9,8 +9,8 @@
  */
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { HANDED_BACK } from '../../../src/model/prefetch.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
+import { HANDED_BACK } from '../../../src/model/tasks/prefetch.js';
 import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 

@@ -11,8 +11,8 @@
  */
 
 import assert from 'node:assert/strict';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { queueView } from '../../../src/cluster/queries/queues.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { queueView } from '../../../src/cluster/queries/queues/queues.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
@@ -24,7 +24,7 @@ import {
   type QueuePatch,
   type RateBucket,
 } from '../../../src/model/queue.js';
-import { chargeStart, rateOpensAt } from '../../../src/model/rate.js';
+import { chargeStart, rateOpensAt } from '../../../src/model/queues/rate-limit.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';
 import { bare, Cluster, submit } from './helpers.js';

@@ -1,5 +1,5 @@
 import type { QueuePatch, RateBucket } from '../../../src/model/queue.js';
-import { chargeStart, countAllowed, rateOpensAt } from '../../../src/model/rate.js';
+import { chargeStart, countAllowed, rateOpensAt } from '../../../src/model/queues/rate-limit.js';
 import t from '../../exact-tap.js';
 import { draw, Fleet } from './fleet.js';
 

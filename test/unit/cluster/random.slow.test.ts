@@ -17,7 +17,7 @@ import {
   type TaskId,
   taskId,
 } from '../../../src/model/ids.js';
-import { FINISHED, type Task } from '../../../src/model/model.js';
+import { FINISHED, type Task } from '../../../src/model/task.js';
 import { fromTemplate } from '../../../src/model/workflow.js';
 import t from '../../exact-tap.js';
 import { plan } from '../../plan.js';

@@ -14,20 +14,24 @@ import {
   packKey,
 } from '../../../src/cluster/codec/records.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import {
+  ANY_TASK,
+  listFromIndex,
+  type TaskQuery,
+} from '../../../src/cluster/queries/tasks/list.js';
 import { findTask, nodeView, taskView, toAssignment } from '../../../src/cluster/queries/views.js';
 import { dirtyCount, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { closePack } from '../../../src/cluster/state/finished.js';
-import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
-import { hashString } from '../../../src/cluster/state/id-hash.js';
-import { handlerHash, toShortHash } from '../../../src/cluster/state/pack-header.js';
 import type { createState } from '../../../src/cluster/state/state.js';
+import { closePack } from '../../../src/cluster/state/tasks/finished.js';
+import { FinishedIndex } from '../../../src/cluster/state/tasks/finished-index.js';
+import { handlerHash, toShortHash } from '../../../src/cluster/state/tasks/pack-header.js';
+import { hashString } from '../../../src/cluster/state/util/id-hash.js';
+import { EVERYTHING } from '../../../src/model/access/scope.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
-import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/model.js';
-import { EVERYTHING } from '../../../src/model/scope.js';
+import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/task.js';
 import type { NodeView as ProtocolNodeView } from '../../../src/protocol/schemas/nodes.js';
 import type { TaskView as ProtocolTaskView } from '../../../src/protocol/schemas/tasks.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';

@@ -8,7 +8,7 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
 import { DEFAULT_LIMITS, type Limits } from '../../../src/manager/shared/config.js';

@@ -1,4 +1,9 @@
-/** The questions about a task's attempts (model/attempts.ts), each with one field that decides. */
+/**
+ * The questions about a task's attempts (model/tasks/attempts.ts), each with one field that
+ * decides.
+ */
+
+import type { AttemptOutcome, Task } from '../../../src/model/task.js';
 import {
   attemptLimit,
   awaitsRetry,
@@ -18,8 +23,7 @@ import {
   isStuck,
   pickHints,
   STOPPED_IN_BATCH,
-} from '../../../src/model/attempts.js';
-import type { AttemptOutcome, Task } from '../../../src/model/model.js';
+} from '../../../src/model/tasks/attempts.js';
 import t from '../../exact-tap.js';
 import { Cluster, submit } from './helpers.js';
 

@@ -1,10 +1,10 @@
 /** What the tests of retries and sagas add to `Story`. */
-import { toTemplate } from '../../../src/cluster/commands/links.js';
-import { readEntry } from '../../../src/cluster/state/history/records.js';
-import type { HistoryEntry } from '../../../src/model/history.js';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
+import { readEntry } from '../../../src/cluster/state/steps/records.js';
 import { taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
-import type { Condition, FullSpec, WorkflowSpec } from '../../../src/model/model.js';
+import type { HistoryEntry } from '../../../src/model/steps/history.js';
+import type { Condition, FullSpec, WorkflowSpec } from '../../../src/model/task.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { type Entry, Story, times, withLinks, workflow } from './refusals/story.js';
 
 export const TICK = { type: 'tick' } as const;

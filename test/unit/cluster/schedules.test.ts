@@ -6,7 +6,7 @@
 
 import { scheduleId, taskId } from '../../../src/model/ids.js';
 import { NEW_SCHEDULE, type Schedule, type ScheduleSpec } from '../../../src/model/schedule.js';
-import { withOptions } from '../../../src/model/spec.js';
+import { withOptions } from '../../../src/model/tasks/spec.js';
 import t from '../../exact-tap.js';
 import { BLANK_SPEC, Cluster, submit } from './helpers.js';
 

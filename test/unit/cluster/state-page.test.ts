@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';

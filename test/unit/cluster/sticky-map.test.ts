@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { StickyMap } from '../../../src/cluster/state/sticky-map.js';
+import { StickyMap } from '../../../src/cluster/state/util/sticky-map.js';
 import t from '../../exact-tap.js';
 import { seededRandom } from '../../support/seeded-random.js';
 

@@ -3,14 +3,14 @@
  * before its cluster version has taken effect, the previous release will fail after a rollback. These
  * tests fail when a name is added, to remind you that the name needs a gate.
  */
-import { ROLES } from '../../../src/model/access.js';
+import { ROLES } from '../../../src/model/access/credentials.js';
 import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.js';
 import { CHANNEL_FORMATS } from '../../../src/model/channel.js';
-import { APPENDED_KINDS } from '../../../src/model/history.js';
-import { TASK_KINDS } from '../../../src/model/kind.js';
-import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/model.js';
 import { RUN_OUTCOMES } from '../../../src/model/schedule.js';
 import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.js';
+import { APPENDED_KINDS } from '../../../src/model/steps/history.js';
+import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/task.js';
+import { TASK_KINDS } from '../../../src/model/tasks/kind.js';
 import type { Rule } from '../../../src/model/versions.js';
 import t from '../../exact-tap.js';
 

@@ -8,14 +8,14 @@
  */
 import { createHash } from 'node:crypto';
 import { encodeRecord } from '../../../src/cluster/codec/records.js';
-import { readPart, readSegments } from '../../../src/cluster/queries/stream.js';
-import { readHistory } from '../../../src/cluster/salvage/histories.js';
+import { readPart, readSegments } from '../../../src/cluster/queries/steps/stream.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
-import { headerOf, rowKey } from '../../../src/cluster/state/history/records.js';
-import { PayloadStore } from '../../../src/cluster/state/payloads.js';
+import { readHistory } from '../../../src/cluster/salvage/steps.js';
+import { headerOf, rowKey } from '../../../src/cluster/state/steps/records.js';
+import { PayloadStore } from '../../../src/cluster/state/tasks/payloads.js';
 import { taskId } from '../../../src/model/ids.js';
-import { isReset, type Segment } from '../../../src/model/stream.js';
-import { measureSegments } from '../../../src/model/stream-size.js';
+import { isReset, type Segment } from '../../../src/model/steps/stream.js';
+import { measureSegments } from '../../../src/model/steps/stream-size.js';
 import t from '../../exact-tap.js';
 import { isQuick } from '../../slow.js';
 import { seededRandom } from '../../support/seeded-random.js';

@@ -13,13 +13,13 @@ import { findTask } from '../../../src/cluster/queries/views.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
+import type { Task } from '../../../src/model/task.js';
 import {
   NEW_STATUS,
   OWN_OPTIONS,
   SHARED_OPTIONS,
   TASKS_PER_UNFINISHED_PACK,
-} from '../../../src/model/model.js';
+} from '../../../src/model/task.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';

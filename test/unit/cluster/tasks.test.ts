@@ -12,13 +12,13 @@
  * `leader.durable()` completes it. P2 and P3 are guarantees in README.md.
  */
 
-import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
+import { MAX_PAUSES } from '../../../src/cluster/commands/queues/pause.js';
 import { taskView, toAssignment } from '../../../src/cluster/queries/views.js';
-import { closePack } from '../../../src/cluster/state/finished.js';
-import { MAX_TOKENS, type Token } from '../../../src/model/access.js';
+import { closePack } from '../../../src/cluster/state/tasks/finished.js';
+import { MAX_TOKENS, type Token } from '../../../src/model/access/credentials.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
-import { TASK_OPTIONS } from '../../../src/model/model.js';
+import { TASK_OPTIONS } from '../../../src/model/task.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';
 import { BLANK_SPEC, Cluster, item, readInline, submit } from './helpers.js';

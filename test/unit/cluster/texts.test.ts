@@ -9,12 +9,12 @@ import { randomBytes } from 'node:crypto';
 import { encodeUnfinishedPack, splitKey } from '../../../src/cluster/codec/records.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
-import { hasTexts, readTexts } from '../../../src/cluster/state/texts.js';
+import { hasTexts, readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
 import { residentBytes, stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
 import type { ClusterSettings } from '../../../src/model/settings.js';
+import type { Task } from '../../../src/model/task.js';
 import t from '../../exact-tap.js';
 import { Cluster, handler, Replica, submit } from './helpers.js';
 

@@ -1,4 +1,4 @@
-import { TransientMap } from '../../../src/cluster/state/transient-map.js';
+import { TransientMap } from '../../../src/cluster/state/util/transient-map.js';
 import t from '../../exact-tap.js';
 
 // All empty TransientMaps use the same inner Map. Callers must not be able to notice that.

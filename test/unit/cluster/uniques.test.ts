@@ -7,7 +7,7 @@
 
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
-import type { Unique } from '../../../src/model/model.js';
+import type { Unique } from '../../../src/model/task.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { Cluster, submit } from './helpers.js';

@@ -9,7 +9,7 @@
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
 import { nodeId, scheduleId, taskId } from '../../../src/model/ids.js';
-import { withOptions } from '../../../src/model/spec.js';
+import { withOptions } from '../../../src/model/tasks/spec.js';
 import t from '../../exact-tap.js';
 import { BLANK_SPEC, Cluster, handler, register, submit } from './helpers.js';
 

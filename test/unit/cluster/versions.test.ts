@@ -5,7 +5,7 @@ import {
   nextVersionCommand,
   resetGatedFields,
   type VersionReport,
-} from '../../../src/cluster/commands/versions.js';
+} from '../../../src/cluster/commands/cluster-version.js';
 import { NODE_SPEC } from '../../../src/model/node.js';
 import { OLDEST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/shared/package.js';

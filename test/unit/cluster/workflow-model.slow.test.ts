@@ -7,15 +7,15 @@
  * instead of running.
  */
 import assert from 'node:assert/strict';
-import { toTemplate } from '../../../src/cluster/commands/links.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { findFinished, findRemains } from '../../../src/cluster/state/finished.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import { toWorkflowTask, withLinks } from '../../../src/manager/specs/links.js';
+import { findFinished, findRemains } from '../../../src/cluster/state/tasks/finished.js';
+import { toWorkflowTask, withLinks } from '../../../src/manager/tasks/dependencies.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import type { FullSpec } from '../../../src/model/model.js';
-import { type OptionChanges, withOptions } from '../../../src/model/spec.js';
+import type { FullSpec } from '../../../src/model/task.js';
+import { type OptionChanges, withOptions } from '../../../src/model/tasks/spec.js';
 import { getEnding } from '../../../src/model/workflow.js';
 import t from '../../exact-tap.js';
 import { SimRandom } from '../../sim/random.js';

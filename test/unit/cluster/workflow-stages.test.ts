@@ -7,7 +7,7 @@ import {
   collapse,
   MAX_EDGE_LENGTH,
   MAX_STAGES,
-} from '../../../src/cluster/queries/workflow-stages.js';
+} from '../../../src/cluster/queries/workflows/stages.js';
 import { MAX_WORKFLOW_TASKS } from '../../../src/model/workflow.js';
 import t from '../../exact-tap.js';
 

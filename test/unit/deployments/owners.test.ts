@@ -1,6 +1,6 @@
 /** A file, a prune and a rollback touch only what belongs to their own application. */
 
-import { pickSettings } from '../../../src/cluster/commands/services.js';
+import { pickSettings } from '../../../src/cluster/commands/services/services.js';
 import { scheduleId } from '../../../src/model/ids.js';
 import { getVersion } from '../../../src/model/service.js';
 import t from '../../exact-tap.js';

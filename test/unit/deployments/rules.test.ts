@@ -5,7 +5,7 @@
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { getQueueSettings } from '../../../src/cluster/state/queues/queue-table.js';
+import { getQueueSettings } from '../../../src/cluster/state/queues/table.js';
 import { scheduleId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';

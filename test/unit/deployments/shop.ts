@@ -7,10 +7,10 @@
 
 import type { DeploymentState } from '../../../src/model/deployment.js';
 import { scheduleId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
-import { formatRun } from '../../../src/protocol/run-text.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { DeploymentView } from '../../../src/protocol/schemas/deployments.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { formatRun } from '../../../src/protocol/text/run.js';
 import { ServiceCluster } from '../services/helpers.js';
 
 export const UPDATE = { minHealthyTime: 300, maxFailures: 0, progressDeadline: 20_000 };

@@ -3,14 +3,14 @@
  * titles of the tests begin with the numbers of their rules in docs/reference/deployment-rules.md.
  */
 
-import { findBeforeRollout } from '../../../src/cluster/queries/rollout-gates.js';
-import { observeAll } from '../../../src/cluster/queries/services.js';
+import { findBeforeRollout } from '../../../src/cluster/queries/services/rollout-gates.js';
+import { observeAll } from '../../../src/cluster/queries/services/services.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
 import { type DeploymentState, getLatest } from '../../../src/model/deployment.js';
 import { scheduleId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
-import { formatRun } from '../../../src/protocol/run-text.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { formatRun } from '../../../src/protocol/text/run.js';
 import { StateCluster } from '../services/state-cluster.js';
 import { SHOP, scheduled, UPDATE } from './shop.js';
 

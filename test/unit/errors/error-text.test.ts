@@ -1,11 +1,11 @@
 /** How a thrown error is turned into structured fields, and how those fields are shown as text. */
 
-import { splitReport } from '../../../src/manager/api/handlers/reports.js';
-import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
+import { splitReport } from '../../../src/manager/api/handlers/nodes/reports.js';
+import { formatErrorChain, summarizeError } from '../../../src/model/tasks/error-text.js';
 import { parseStack } from '../../../src/shared/v8-stack.js';
 import { describeThrown } from '../../../src/worker/executors/describe-thrown.js';
 import { errorToOutcome } from '../../../src/worker/executors/errors.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import t from '../../exact-tap.js';
 
 const withStack = <Thrown extends Error>(error: Thrown, ...calls: string[]): Thrown =>

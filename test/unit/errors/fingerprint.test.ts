@@ -12,7 +12,7 @@ import {
   getFingerprint,
 } from '../../../src/manager/api/handlers/failures/fingerprint.js';
 import { findStatus } from '../../../src/manager/api/handlers/failures/message.js';
-import { NO_RESULT } from '../../../src/model/model.js';
+import { NO_RESULT } from '../../../src/model/task.js';
 import { errorToOutcome } from '../../../src/worker/executors/errors.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';

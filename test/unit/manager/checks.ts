@@ -13,7 +13,7 @@ export const listParts: ListParts = (size) => [
           'src/protocol',
           'src/manager/api/handlers',
           'src/manager/services',
-          'src/manager/specs',
+          'src/manager/tasks',
           'test/unit/manager/fuzz',
         ],
         command: runTests(['unit/manager/fuzz/fuzz.long'], { timeoutMinutes: 300 }),

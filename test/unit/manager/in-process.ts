@@ -2,8 +2,8 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createHttpTransport } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.js';
 import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
 import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
 import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';

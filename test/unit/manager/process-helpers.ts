@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { freePort as freePortBut } from '../../../src/cli/lib/children.js';
+import { freePort as freePortBut } from '../../../src/cli/lib/processes/children.js';
 import { encodeFrameHeader, type FrameType } from '../../../src/manager/peers/frames.js';
 import type { Logger, LogLevel } from '../../../src/shared/logger.js';
 

@@ -1,13 +1,13 @@
-/** When a rollout waits for the worker of a new instance (queries/awaited-workers.ts). */
+/** When a rollout waits for the worker of a new instance (queries/services/awaited-workers.ts). */
 
 import {
   awaitsWorker,
   expectsWorker,
   listPreviousHandlers,
-} from '../../../src/cluster/queries/awaited-workers.js';
-import { listWorkersOf } from '../../../src/cluster/queries/instance-workers.js';
-import { must } from '../../../src/model/invariant.js';
+} from '../../../src/cluster/queries/services/awaited-workers.js';
+import { listWorkersOf } from '../../../src/cluster/queries/services/instance-workers.js';
 import type { Instance } from '../../../src/model/service.js';
+import { must } from '../../../src/model/util/invariant.js';
 import t from '../../exact-tap.js';
 import { times } from '../cluster/refusals/story.js';
 import { Rollout, WITHOUT_PROBATION } from './rollout.js';

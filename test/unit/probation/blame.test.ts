@@ -1,4 +1,7 @@
-/** Failures to which several of the mechanisms in cluster/commands/blame.ts could apply. */
+/**
+ * Failures to which several of the mechanisms in cluster/commands/tasks/failure-blame.ts could
+ * apply.
+ */
 
 import type { TaskId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';

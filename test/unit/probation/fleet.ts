@@ -3,20 +3,20 @@
  * an instance, the fleet starts a worker with the handlers of that instance's program, such as `v1`.
  */
 
-import { LocalTransport } from '../../../src/client/local-transport.js';
+import { LocalTransport } from '../../../src/client/transport/local.js';
 import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
 import { Replies } from '../../../src/manager/api/http/replies.js';
 import { LocalServer } from '../../../src/manager/api/local.js';
 import { describeProbation } from '../../../src/manager/services/probation-view.js';
+import { EVERYTHING } from '../../../src/model/access/scope.js';
 import { nodeId, session } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
-import { EVERYTHING } from '../../../src/model/scope.js';
 import { isRollingOut, type RolloutState } from '../../../src/model/service.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { Handlers } from '../../../src/protocol/handlers.js';
-import { formatRun } from '../../../src/protocol/run-text.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { formatRun } from '../../../src/protocol/text/run.js';
 import { sleep } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.js';

@@ -1,7 +1,7 @@
 /** The details of how probation judges a `stepMismatch`. rules.test.ts has the rule itself. */
 
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
-import { describeProbationWait } from '../../../src/protocol/probation-text.js';
+import { describeProbationWait } from '../../../src/protocol/text/probation.js';
 import t from '../../exact-tap.js';
 import { NEWEST_VERSION } from '../cluster/helpers.js';
 import { times } from '../cluster/refusals/story.js';

@@ -11,22 +11,22 @@ import {
   isPreferredInRollout,
   movesFailingSteps,
   needsRouting,
-} from '../../../src/cluster/queries/probation.js';
-import { hashString } from '../../../src/cluster/state/id-hash.js';
+} from '../../../src/cluster/queries/services/probation.js';
+import { hashString } from '../../../src/cluster/state/util/id-hash.js';
 import { describeProbation } from '../../../src/manager/services/probation-view.js';
+import { EVERYTHING, type Scope } from '../../../src/model/access/scope.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
-import { RELEASE_MARK } from '../../../src/model/features.js';
 import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
-import type { AttemptOutcome } from '../../../src/model/model.js';
-import { getTally } from '../../../src/model/probation.js';
-import { EVERYTHING, type Scope } from '../../../src/model/scope.js';
 import {
   DEFAULT_UPDATE,
   type Service,
   type ServiceChange,
   type ServiceSettings,
 } from '../../../src/model/service.js';
+import { getTally } from '../../../src/model/services/probation.js';
+import type { AttemptOutcome } from '../../../src/model/task.js';
+import { must } from '../../../src/model/util/invariant.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { NO_CHANGE, planService } from '../../../src/scheduler/services/reconcile.js';
 import { item, Replica, register, submit } from '../cluster/helpers.js';

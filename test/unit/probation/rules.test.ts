@@ -1,6 +1,6 @@
 /** The rules of docs/reference/probation-rules.md, in their order. */
 
-import { isUnprovenFor } from '../../../src/cluster/queries/probation.js';
+import { isUnprovenFor } from '../../../src/cluster/queries/services/probation.js';
 import { DEFAULT_UPDATE } from '../../../src/model/service.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';

@@ -1,12 +1,15 @@
-/** The worker that stays on standby while its application goes back (queries/standby-workers.ts). */
+/**
+ * The worker that stays on standby while its application goes back
+ * (queries/services/standby-workers.ts).
+ */
 
 import {
   findOutgoingSubmitter,
   isOnStandby,
   listPossibleSubmitters,
-} from '../../../src/cluster/queries/standby-workers.js';
-import { must } from '../../../src/model/invariant.js';
+} from '../../../src/cluster/queries/services/standby-workers.js';
 import { DEFAULT_UPDATE, type ServiceSettings } from '../../../src/model/service.js';
+import { must } from '../../../src/model/util/invariant.js';
 import t from '../../exact-tap.js';
 import { BAD_SCHEMA, REPORT, Rollout, WITHOUT_PROBATION } from './rollout.js';
 

@@ -1,11 +1,11 @@
 /** What users see of a probation: the states of its handlers, and the words that describe them. */
 
+import type { HandlerProbationView as Handler } from '../../../src/protocol/schemas/probation.js';
 import {
   describeProbationWait,
   formatProbation,
   NOTHING_COMPARED,
-} from '../../../src/protocol/probation-text.js';
-import type { HandlerProbationView as Handler } from '../../../src/protocol/schemas/probation.js';
+} from '../../../src/protocol/text/probation.js';
 import t from '../../exact-tap.js';
 import { times } from '../cluster/refusals/story.js';
 import { ERROR, NON_RETRYABLE, REPORT, Rollout } from './rollout.js';

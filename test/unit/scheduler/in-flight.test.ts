@@ -7,9 +7,9 @@
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import { withLinks } from '../../../src/manager/specs/links.js';
+import { withLinks } from '../../../src/manager/tasks/dependencies.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';

@@ -11,7 +11,12 @@ import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Requirements } from '../../../src/cluster/state/entries.js';
-import { addUsage, canPlace, satisfies, satisfiesAll } from '../../../src/cluster/state/fit.js';
+import {
+  addUsage,
+  canPlace,
+  satisfies,
+  satisfiesAll,
+} from '../../../src/cluster/state/nodes/placement.js';
 import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import type { NodeId } from '../../../src/model/ids.js';
@@ -22,7 +27,7 @@ import {
   NO_DEVICES,
   NO_SECRETS,
   type Resources,
-} from '../../../src/model/model.js';
+} from '../../../src/model/task.js';
 import { findObstacles } from '../../../src/scheduler/explain/filters.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';

@@ -5,8 +5,8 @@
 
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
+import type { Task } from '../../../src/model/task.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

@@ -12,7 +12,7 @@ import {
   type Worker,
   withMiddleware,
 } from '../../../src/index.js';
-import { MAX_JSON_DEPTH } from '../../../src/model/model.js';
+import { MAX_JSON_DEPTH } from '../../../src/model/task.js';
 import type { Test } from '../../exact-tap.js';
 
 export interface Subject {

@@ -1,6 +1,6 @@
 /** A worker caches the history of a task (its stored steps), and fetches only the new entries. */
-import type { HistoryEntry } from '../../../src/model/history.js';
-import { ResultCache } from '../../../src/worker/task/result-cache.js';
+import type { HistoryEntry } from '../../../src/model/steps/history.js';
+import { ResultCache } from '../../../src/worker/tasks/result-cache.js';
 import t from '../../exact-tap.js';
 
 t.test('a worker fetches each entry of a history once, until it registers again', async (t) => {

@@ -7,7 +7,7 @@ import {
   type QuorateError,
   type TaskRequest,
 } from '../../../src/index.js';
-import { fillRun } from '../../../src/model/parameters.js';
+import { fillRun } from '../../../src/model/workflow-parameters.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
 

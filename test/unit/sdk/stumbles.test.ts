@@ -1,6 +1,6 @@
 /** Small mistakes and questions of a new user. */
 
-import { formatTaskDetail } from '../../../src/cli/lib/describe.js';
+import { formatTaskDetail } from '../../../src/cli/lib/text/describe.js';
 import type { WallTime } from '../../../src/model/time.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';

@@ -12,23 +12,26 @@
  */
 
 import assert from 'node:assert/strict';
-import { type ObservedInstance, observeAll } from '../../../src/cluster/queries/services.js';
+import {
+  type ObservedInstance,
+  observeAll,
+} from '../../../src/cluster/queries/services/services.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
 import type { CallContext } from '../../../src/manager/api/api.js';
+import { deploymentHandlers } from '../../../src/manager/api/handlers/deployments/deployments.js';
 import type { HandlersOptions } from '../../../src/manager/api/handlers/options.js';
-import { parseSchedule } from '../../../src/manager/api/handlers/schedule-spec.js';
-import { deploymentHandlers } from '../../../src/manager/api/handlers/services/deployments.js';
+import { parseSchedule } from '../../../src/manager/api/handlers/schedules/spec.js';
 import { serviceHandlers } from '../../../src/manager/api/handlers/services/services.js';
 import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.js';
-import { getStopCause } from '../../../src/model/attempts.js';
+import { EVERYTHING, type Scope } from '../../../src/model/access/scope.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
-import { RELEASE_MARK } from '../../../src/model/features.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
-import { EVERYTHING, type Scope } from '../../../src/model/scope.js';
 import { findValue } from '../../../src/model/secret.js';
 import { getVersion, type InstanceStatus, type Service } from '../../../src/model/service.js';
+import { getStopCause } from '../../../src/model/tasks/attempts.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { VERSIONS } from '../../../src/model/versions.js';
+import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import type { ScheduleBody } from '../../../src/protocol/schemas/schedules.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';

@@ -68,6 +68,6 @@ t.test('a chunk can still import modules at every start', async (t) => {
 });
 
 t.test('a chunk is named after its sources and the release', async (t) => {
-  const id = join(packageRoot(), 'dist/src/client/check-input.js');
+  const id = join(packageRoot(), 'dist/src/client/tasks/check-input.js');
   t.equal(nameChunk('check-input', [id], '1.2.3'), 'client-check-input.1.2.3.cjs');
 });

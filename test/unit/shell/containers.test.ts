@@ -8,22 +8,22 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { inspect } from 'node:util';
-import type { ContainerRun } from '../../../src/model/model.js';
+import type { ContainerRun } from '../../../src/model/task.js';
 import { validateImageName } from '../../../src/protocol/image-name.js';
 import { type Logger, silentLogger } from '../../../src/shared/logger.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
 import { findDockerSocket } from '../../../src/worker/executors/docker/find-socket.js';
-import { findDigest } from '../../../src/worker/executors/docker/image.js';
+import { findDigest } from '../../../src/worker/executors/docker/images/image.js';
+import { findRegistryLogin } from '../../../src/worker/executors/docker/images/registry-login.js';
 import { InstanceHint } from '../../../src/worker/executors/docker/instance-hint.js';
-import { readFrames } from '../../../src/worker/executors/docker/log-frames.js';
+import { readFrames } from '../../../src/worker/executors/docker/logs/frames.js';
+import { ContainerOutput } from '../../../src/worker/executors/docker/logs/output.js';
 import {
   ALLOW_ALL,
   applyPolicy,
   type ContainerPolicy,
 } from '../../../src/worker/executors/docker/policy.js';
-import { findRegistryLogin } from '../../../src/worker/executors/docker/registry-login.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';

@@ -7,7 +7,7 @@ import {
   RawNumber,
   stringifyJson,
   toBigInt,
-} from '../../../src/model/json-numbers.js';
+} from '../../../src/model/util/json-numbers.js';
 import t from '../../exact-tap.js';
 
 /** 2 ** 53 + 1, the first integer that a double cannot hold. */

@@ -1,6 +1,6 @@
 /** A restarted worker attaches to a container in the middle of a line that does not end. */
-import { FirstLine } from '../../../src/worker/executors/docker/log-first-line.js';
-import type { LogLine } from '../../../src/worker/executors/docker/log-frames.js';
+import { FirstLine } from '../../../src/worker/executors/docker/logs/first-line.js';
+import type { LogLine } from '../../../src/worker/executors/docker/logs/frames.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 

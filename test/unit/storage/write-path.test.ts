@@ -11,7 +11,7 @@ import type { HardState } from '../../../raft/entry.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import { decodeHead, encodeHead, type Head, serializeHead } from '../../../storage/head.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
-import { planWrite } from '../../../storage/plan.js';
+import { planWrite } from '../../../storage/plan-write.js';
 import { PositionFile } from '../../../storage/position-file.js';
 import {
   decodeLogRecord,

@@ -2,7 +2,7 @@
  * The tables of docs/guides/batches.md: which items run alone, what a failed call costs an item,
  * and which options and workers are refused. Each limit is tried from both sides.
  */
-import { LATE_CALL_IN_BATCH } from '../../../src/model/attempts.js';
+import { LATE_CALL_IN_BATCH } from '../../../src/model/tasks/attempts.js';
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { silentLogger } from '../../../src/shared/logger.js';

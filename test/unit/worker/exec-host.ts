@@ -3,7 +3,7 @@
  * which have ended, and stays until it is killed.
  */
 
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';

@@ -1,5 +1,5 @@
 /** How a worker notices the exit of a container while the engine is down. */
-import { ExitWatch } from '../../../src/worker/executors/docker/process-exit.js';
+import { ExitWatch } from '../../../src/worker/executors/docker/exits/process-exit.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 

@@ -1,4 +1,4 @@
-import { Managers } from '../../../src/client/managers.js';
+import { Managers } from '../../../src/client/managers/find-leader.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import type { Clock, Timer } from '../../../src/shared/clock.js';
 import type { Random } from '../../../src/shared/random.js';

@@ -1,4 +1,4 @@
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import type { Logger } from '../../../src/shared/logger.js';
 import {

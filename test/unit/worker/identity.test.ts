@@ -13,9 +13,9 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { clusterDigest } from '../../../src/client/fetch-ca.js';
+import { clusterDigest } from '../../../src/client/access/fetch-ca.js';
 import { parseBootId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/invariant.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger, toLogger } from '../../../src/shared/logger.js';

@@ -8,7 +8,7 @@ import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { type Logger, silentLogger } from '../../../src/shared/logger.js';
 import { createExecutors } from '../../../src/worker/create-executors.js';

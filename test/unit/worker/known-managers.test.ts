@@ -2,9 +2,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { clusterDigest } from '../../../src/client/fetch-ca.js';
-import { unreachable } from '../../../src/client/response.js';
-import type { ClusterRef } from '../../../src/protocol/timeline.js';
+import { clusterDigest } from '../../../src/client/access/fetch-ca.js';
+import { unreachable } from '../../../src/client/transport/response.js';
+import type { ClusterRef } from '../../../src/protocol/cluster-timeline.js';
 import { formatToken } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { KnownManagers, type KnownManagersOptions } from '../../../src/worker/known-managers.js';

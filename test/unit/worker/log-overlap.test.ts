@@ -8,7 +8,7 @@ import {
   countStored,
   countUnattached,
   type Line,
-} from '../../../src/worker/executors/docker/log-overlap.js';
+} from '../../../src/worker/executors/docker/logs/overlap.js';
 import t from '../../exact-tap.js';
 
 /** `a@10 b@10.5` stands for the line `a` at second 10, and the line `b` half a second later. */

@@ -1,5 +1,5 @@
 import { silentLogger } from '../../../src/shared/logger.js';
-import { LogStore } from '../../../src/worker/task/log-store.js';
+import { LogStore } from '../../../src/worker/tasks/log-store.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 

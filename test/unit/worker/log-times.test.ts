@@ -2,12 +2,12 @@
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { Writable } from 'node:stream';
-import { splitByTime } from '../../../src/client/output.js';
-import { MAX_TIME_MARKS } from '../../../src/model/output-times.js';
+import { splitByTime } from '../../../src/client/tasks/output.js';
+import { MAX_TIME_MARKS } from '../../../src/model/tasks/output-times.js';
 import { type Logger, silentLogger } from '../../../src/shared/logger.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
-import { TaskLogs } from '../../../src/worker/task/logs.js';
-import { OutputPrinter } from '../../../src/worker/task/output-printer.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
+import { TaskLogs } from '../../../src/worker/tasks/logs.js';
+import { OutputPrinter } from '../../../src/worker/tasks/output-printer.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';

@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import { TaskLogs } from '../../../src/worker/task/logs.js';
+import { TaskLogs } from '../../../src/worker/tasks/logs.js';
 
 const context = new AsyncLocalStorage();
 const LINE = Buffer.from('x\n');

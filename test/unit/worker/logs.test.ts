@@ -6,11 +6,11 @@
  */
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { splitByStream } from '../../../src/client/output.js';
+import { splitByStream } from '../../../src/client/tasks/output.js';
 import type { LogResponse } from '../../../src/protocol/schemas/logs.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
-import { TaskLogs } from '../../../src/worker/task/logs.js';
+import { TaskLogs } from '../../../src/worker/tasks/logs.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';

@@ -7,11 +7,11 @@ import {
   finishedAttempt,
 } from '../../../src/worker/executors/executor.js';
 import { reportProgress } from '../../../src/worker/executors/handler/progress.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
-import { Attempt } from '../../../src/worker/task/attempt.js';
-import { type LaunchOptions, launch } from '../../../src/worker/task/launch.js';
-import { TaskLogs } from '../../../src/worker/task/logs.js';
-import { maskSecrets } from '../../../src/worker/task/outcomes.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
+import { Attempt } from '../../../src/worker/tasks/attempt.js';
+import { type LaunchOptions, launch } from '../../../src/worker/tasks/launch.js';
+import { TaskLogs } from '../../../src/worker/tasks/logs.js';
+import { maskSecrets } from '../../../src/worker/tasks/outcomes.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { assignment } from './helpers.js';

@@ -3,10 +3,10 @@
  * mask-places.test.ts checks that the mask is applied to everything that leaves a worker.
  */
 import fc from 'fast-check';
-import type { SerializedError } from '../../../src/model/model.js';
+import type { SerializedError } from '../../../src/model/task.js';
 import { createOutcome } from '../../../src/worker/executors/executor.js';
 import { WorkerOutput } from '../../../src/worker/executors/handler/processes/worker-output.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import t from '../../exact-tap.js';
 
 const LONG = 'hunter2-hunter2';

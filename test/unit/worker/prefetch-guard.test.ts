@@ -8,9 +8,9 @@
  */
 import { PrefetchGuard } from '../../../src/worker/connection/prefetch-guard.js';
 import { PrefetchClaims } from '../../../src/worker/shared/prefetch-claims.js';
-import type { Attempt } from '../../../src/worker/task/attempt.js';
-import { PrefetchedAttempts } from '../../../src/worker/task/prefetched.js';
-import { Outbox } from '../../../src/worker/task/reports.js';
+import type { Attempt } from '../../../src/worker/tasks/attempt.js';
+import { PrefetchedAttempts } from '../../../src/worker/tasks/prefetched.js';
+import { Outbox } from '../../../src/worker/tasks/reports.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 

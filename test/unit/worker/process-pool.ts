@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { formatErrorChain } from '../../../src/model/error-text.js';
+import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import type { Logger } from '../../../src/shared/logger.js';
 import { decodeValue, encodeValue } from '../../../src/shared/payload.js';

@@ -3,8 +3,8 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ProgramOptions } from '../../../src/model/model.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import type { ProgramOptions } from '../../../src/model/task.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';

@@ -1,7 +1,7 @@
 /** Which images a worker removes when the disk of its engine is short of space. */
 import { silentLogger as logger } from '../../../src/shared/logger.js';
 import type { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { PulledImages } from '../../../src/worker/executors/docker/pulled-images.js';
+import { PulledImages } from '../../../src/worker/executors/docker/images/cleanup.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 

@@ -6,8 +6,8 @@
  */
 
 import { createOutcome } from '../../../src/worker/executors/executor.js';
-import { FinishedEpochs, isOlder, reconcile } from '../../../src/worker/task/reconcile.js';
-import { Outbox } from '../../../src/worker/task/reports.js';
+import { FinishedEpochs, isOlder, reconcile } from '../../../src/worker/tasks/reconcile.js';
+import { Outbox } from '../../../src/worker/tasks/reports.js';
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';

@@ -1,10 +1,11 @@
 /**
- * Replays on the real event loop, where a handler gets many stored answers in one turn (pacer.ts).
- * A clock without `soonWatched` gives one answer in each turn, and is the reference.
+ * Replays on the real event loop, where a handler gets many stored answers in one turn
+ * (replay-pace.ts). A clock without `soonWatched` gives one answer in each turn, and is the
+ * reference.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { HistoryEntry } from '../../../src/model/history.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import type { HistoryEntry } from '../../../src/model/steps/history.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import type { Handler } from '../../../src/protocol/handlers.js';
 import { type Clock, systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';

@@ -4,7 +4,7 @@
 
 import type { RunConfig } from '../../../src/model/service.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
 import {
   POSITIONS_VARIABLE,

@@ -10,12 +10,12 @@
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import type { EncodedPayload } from '../../../src/model/payload.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import type { Logger } from '../../../src/shared/logger.js';
 import { encodeValue } from '../../../src/shared/payload.js';
 import { createOutcome } from '../../../src/worker/executors/executor.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import { toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
 import { Devices } from '../../../src/worker/resources/devices.js';
 import {

@@ -1,4 +1,4 @@
-import { ResultCache } from '../../../src/worker/task/result-cache.js';
+import { ResultCache } from '../../../src/worker/tasks/result-cache.js';
 import t from '../../exact-tap.js';
 
 t.test('a page is fetched once, until it is evicted or the cache is cleared', async (t) => {

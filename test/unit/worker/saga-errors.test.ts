@@ -1,5 +1,5 @@
 /** How the error of a child reaches its parent, which decides by that error what to undo. */
-import { MAX_ERROR_DETAILS_CHARS } from '../../../src/model/history.js';
+import { MAX_ERROR_DETAILS_CHARS } from '../../../src/model/steps/history.js';
 import { errorToOutcome } from '../../../src/worker/executors/errors.js';
 import { createOutcome } from '../../../src/worker/executors/executor.js';
 import type { StepsHost } from '../../../src/worker/executors/handler/steps/calls.js';
@@ -8,7 +8,7 @@ import {
   toFailuresStep,
   withDetails,
 } from '../../../src/worker/executors/handler/steps/failed-children.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import t from '../../exact-tap.js';
 
 const NO_SECRETS = new SecretMask({});

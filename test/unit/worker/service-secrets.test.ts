@@ -3,7 +3,7 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import { FILES_VARIABLE, toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
 import { POSITIONS_VARIABLE, resolveRun } from '../../../src/worker/resources/resolve-run.js';
 import { createServiceMask } from '../../../src/worker/service-secrets.js';

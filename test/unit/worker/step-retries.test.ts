@@ -17,7 +17,7 @@ import {
   type Try,
   toRetryPolicy,
 } from '../../../src/worker/executors/handler/steps/retries.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';

@@ -7,8 +7,8 @@
  * in milliseconds.
  */
 
-import { formatErrorChain } from '../../../src/model/error-text.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
+import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Clock, systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';

@@ -1,7 +1,7 @@
 /** The value that a program writes to a file, and the variables that later tasks get from values. */
 import { closeSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/task.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { decodeValue } from '../../../src/shared/payload.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';

@@ -7,9 +7,9 @@ import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.j
 import { openBackup, saveBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
-import { pluralize } from '../../../model/counts.js';
+import { pluralize } from '../../../model/text/counts.js';
+import { nearest } from '../../../protocol/did-you-mean.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { nearest } from '../../../protocol/nearest.js';
 import { UsageError } from '../../../terminal/exit.js';
 import {
   formatBytes,
@@ -21,14 +21,18 @@ import {
 import { sanitize } from '../../../terminal/text.js';
 import { createTokenFile } from '../../../terminal/token-file.js';
 import {
+  readRecoveryKeys,
+  recoveryKeyOption,
+  recoveryKeysOption,
+} from '../../lib/access/recovery-key.js';
+import {
   type ClusterFlags,
   createClusterCommand,
   jsonOption,
   withClient,
 } from '../../lib/command.js';
 import { rethrowReadError } from '../../lib/file-error.js';
-import { refuseFlags } from '../../lib/flag-use.js';
-import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../../lib/recovery-key.js';
+import { refuseFlags } from '../../lib/flags/unused-flags.js';
 import { downloadBackup, requireNewFile, withProgress } from './files.js';
 import { storeCommand } from './store.js';
 import {

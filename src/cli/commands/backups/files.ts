@@ -1,7 +1,7 @@
 /* What the commands share that download backups and write them to files. */
 import { existsSync } from 'node:fs';
-import { download } from '../../../client/http-call.js';
-import { retryThroughProxy } from '../../../client/retry.js';
+import { download } from '../../../client/transport/http-call.js';
+import { retryThroughProxy } from '../../../client/transport/retry.js';
 import { fromProblem, QuorateError } from '../../../protocol/errors.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
@@ -12,8 +12,8 @@ import {
   replaceStoppedDefault,
   resolveTarget,
 } from '../../lib/command.js';
-import { parseDurationFlag } from '../../lib/parse.js';
-import { ProgressBar } from '../../lib/progress.js';
+import { parseDurationFlag } from '../../lib/flags/parse.js';
+import { ProgressBar } from '../../lib/text/progress-bar.js';
 
 const MIB = 1 << 20;
 

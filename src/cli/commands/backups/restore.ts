@@ -24,21 +24,21 @@ import {
   restore,
 } from '../../../manager/bootstrap/restore.js';
 import { decrypt } from '../../../manager/keys/recovery-key.js';
-import { parseAddressBook } from '../../../manager/members/address-book.js';
-import type { CertificateAuthority } from '../../../model/access.js';
+import { parseAddressBook } from '../../../manager/membership/address-book.js';
+import type { CertificateAuthority } from '../../../model/access/credentials.js';
 import { describeUnset } from '../../../model/secret.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
 import { print, printResult, printStderr } from '../../../terminal/output.js';
 import { LOST_CHANGES_CHECK, listTaskChecks } from '../../../terminal/restore-checks.js';
+import { withFirstCredentials } from '../../lib/access/first-credentials.js';
+import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.js';
 import { jsonOption } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { rethrowReadError } from '../../lib/file-error.js';
-import { withFirstCredentials } from '../../lib/first-credentials.js';
-import { refuseFlags } from '../../lib/flag-use.js';
-import { parseId } from '../../lib/parse.js';
-import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
+import { parseId } from '../../lib/flags/parse.js';
+import { refuseFlags } from '../../lib/flags/unused-flags.js';
 import { formatBackup } from './backup.js';
 import { countBytes, withProgress } from './files.js';
 import {

@@ -5,8 +5,8 @@ import { readStoreCredentials } from '../../../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../../../backups/keys.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
 import { MAX_KEPT } from '../../../model/backups/store.js';
-import { pluralize } from '../../../model/counts.js';
-import { formatExactDuration } from '../../../model/durations.js';
+import { pluralize } from '../../../model/text/counts.js';
+import { formatExactDuration } from '../../../model/text/durations.js';
 import type {
   BackupStoreResponse,
   BackupStoreView,
@@ -15,10 +15,15 @@ import { UsageError } from '../../../terminal/exit.js';
 import { printResult, printStderr } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
 import { createTokenFile } from '../../../terminal/token-file.js';
+import { readRecoveryKeys, recoveryKeyOption } from '../../lib/access/recovery-key.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { omitUndefined, parseDurationFlag, parseInteger, parseOptional } from '../../lib/parse.js';
-import { readRecoveryKeys, recoveryKeyOption } from '../../lib/recovery-key.js';
-import { formatFields } from '../../lib/table.js';
+import {
+  omitUndefined,
+  parseDurationFlag,
+  parseInteger,
+  parseOptional,
+} from '../../lib/flags/parse.js';
+import { formatFields } from '../../lib/text/table.js';
 import { addStoreOptions, resolveAddress, type StoreFlags } from './source.js';
 import { formatLastBackup } from './text.js';
 

@@ -10,8 +10,8 @@ import { backupDamaged } from '../../../backups/errors.js';
 import { ChecksumVerifier } from '../../../manager/backups/checksum.js';
 import { PART_SUFFIX } from '../../../manager/backups/file.js';
 import type { BackupRef, StoredBackup } from '../../../model/backups/store.js';
-import { pluralize } from '../../../model/counts.js';
-import { formatAge } from '../../../protocol/volume-text.js';
+import { pluralize } from '../../../model/text/counts.js';
+import { formatAge } from '../../../protocol/text/volumes.js';
 import { EXIT, ExitError } from '../../../terminal/exit.js';
 import {
   formatBytes,
@@ -21,6 +21,8 @@ import {
   printStderr,
 } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
+import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.js';
+import { clusterNowMs } from '../../lib/cluster-clock.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -28,9 +30,7 @@ import {
   withClient,
 } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
-import { clusterNowMs } from '../../lib/date.js';
-import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
-import { column, formatItems, numberColumn } from '../../lib/table.js';
+import { column, formatItems, numberColumn } from '../../lib/text/table.js';
 import { countBytes, requireNewFile, withProgress } from './files.js';
 import {
   addChoiceOptions,

@@ -1,7 +1,7 @@
 import { formatStore } from '../../../model/backups/store.js';
 import type { BackupStoreView } from '../../../protocol/backups/store-schemas.js';
-import { formatAge } from '../../../protocol/volume-text.js';
-import { clusterNowMs } from '../../lib/date.js';
+import { formatAge } from '../../../protocol/text/volumes.js';
+import { clusterNowMs } from '../../lib/cluster-clock.js';
 
 /** The age and the place of the last backup, in one line. */
 export function formatLastBackup(store: BackupStoreView): string {

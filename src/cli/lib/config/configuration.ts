@@ -5,7 +5,7 @@ import type { NamedFlags } from '../../../protocol/flag-names.js';
 import type { LogLevel } from '../../../shared/logger.js';
 import { invalidConfig } from '../../../terminal/exit.js';
 import { collect } from '../command.js';
-import { runService, type ShutdownReason } from '../lifetime.js';
+import { runService, type ShutdownReason } from '../processes/lifetime.js';
 import { type FileSetting, readSettings } from './file.js';
 
 export interface Setting {

@@ -13,7 +13,7 @@
  */
 
 import type { Fields } from '../../../client/short-forms.js';
-import { MANAGERS_VARIABLE } from '../../../model/cluster-managers.js';
+import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
 import { DefinitionSource } from './definition-source.js';
 import { type ManifestContext, ManifestFiller } from './manifest-filler.js';

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { devNull } from 'node:os';
-import { didYouMean } from '../../../protocol/nearest.js';
+import { didYouMean } from '../../../protocol/did-you-mean.js';
 import { invalidConfig } from '../../../terminal/exit.js';
 import type { Node } from '../../../terminal/yaml.js';
 

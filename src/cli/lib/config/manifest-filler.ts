@@ -12,7 +12,11 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { type Fields, isFields, mapFields } from '../../../client/short-forms.js';
-import { formatManagers, MANAGERS_VARIABLE, mapAllTexts } from '../../../model/cluster-managers.js';
+import {
+  formatManagers,
+  MANAGERS_VARIABLE,
+  mapAllTexts,
+} from '../../../model/services/managers-variable.js';
 import type { FieldPath } from '../../../protocol/errors.js';
 import { UsageError } from '../../../terminal/exit.js';
 import type { DefinitionSource } from './definition-source.js';

@@ -12,8 +12,8 @@
  * Some names, such as `${secrets.KEY}` or the parameters of a workflow, are deferred. They stay in
  * the text, because the cluster will fill them in later.
  */
-import { MANAGERS_VARIABLE } from '../../../model/cluster-managers.js';
-import { SERVICE_REFERENCE } from '../../../model/parameters.js';
+import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
+import { SERVICE_REFERENCE } from '../../../model/workflow-parameters.js';
 import type { FieldPath } from '../../../protocol/errors.js';
 
 type Variables = { readonly [name: string]: string | undefined };

@@ -1,8 +1,8 @@
-import type { Task } from '../../../model/model.js';
 import { queueOf } from '../../../model/queue.js';
+import type { Task } from '../../../model/task.js';
 import { listTaskRecords } from '../../queries/backups.js';
 import type { ApplyContext } from '../../state/state.js';
-import { updateNode } from '../node-changes.js';
+import { updateNode } from '../nodes/changes.js';
 
 const MAX_REASON_CHARS = 512;
 

@@ -46,20 +46,20 @@ import {
 } from '../../../model/backups/volumes.js';
 import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
-import type { StoredOptions } from '../../../model/model.js';
-import { createSpec, withOptions } from '../../../model/spec.js';
+import type { StoredOptions } from '../../../model/task.js';
+import { createSpec, withOptions } from '../../../model/tasks/spec.js';
 import { MAX_VOLUMES } from '../../../model/volume.js';
-import { getVolumeClaims } from '../../queries/applications.js';
 import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
-import { isSame } from '../../queries/services.js';
+import { getVolumeClaims } from '../../queries/deployments/applications.js';
+import { isSame } from '../../queries/services/services.js';
 import { findVolumeProblem } from '../../queries/volumes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { requestStop } from '../attempts.js';
-import { putVolume } from '../declared-volumes.js';
-import { updateNode } from '../node-changes.js';
-import { addTask, findFreeId } from '../pending-tasks.js';
-import { cancel, supersedeAttempt } from '../tasks.js';
-import { cancelTest, checkNoRestore, conflict, discard } from '../volumes.js';
+import { updateNode } from '../nodes/changes.js';
+import { requestStop } from '../tasks/attempts.js';
+import { addTask, findFreeId } from '../tasks/create.js';
+import { cancel, supersedeAttempt } from '../tasks/finish.js';
+import { cancelTest, checkNoRestore, conflict, discard } from '../volumes/volumes.js';
+import { putVolume } from '../volumes/worker-copies.js';
 
 /** A dump that writes without end must not keep all later backups from running. */
 const BACKUP_TIMEOUT_MS = 12 * 3_600_000;

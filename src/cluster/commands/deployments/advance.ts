@@ -16,24 +16,24 @@ import {
   type PendingSchedule,
 } from '../../../model/deployment.js';
 import type { ScheduleId } from '../../../model/ids.js';
-import { unreachable } from '../../../model/invariant.js';
 import { toTriggerTime } from '../../../model/schedule.js';
 import { listSecretIds } from '../../../model/secret.js';
 import { isSingleWriter, type Service } from '../../../model/service.js';
-import { withOptions } from '../../../model/spec.js';
+import { withOptions } from '../../../model/tasks/spec.js';
+import { unreachable } from '../../../model/util/invariant.js';
 import {
   findFailure,
   findLiveService,
   hasReturned,
   hasSucceeded,
-} from '../../queries/deployments.js';
-import { listWaitingServices } from '../../queries/migration-needs.js';
-import { listPrunedInTheWay } from '../../queries/pruned-services.js';
-import { isSame } from '../../queries/services.js';
+} from '../../queries/deployments/deployments.js';
+import { listWaitingServices } from '../../queries/deployments/migration-order.js';
+import { listPrunedInTheWay } from '../../queries/deployments/pruned-services.js';
+import { isSame } from '../../queries/services/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { putService } from '../rollouts.js';
-import { removeSchedule, setSchedulePaused, storeSchedule } from '../schedules.js';
-import { checkSecrets } from '../secrets.js';
+import { removeSchedule, setSchedulePaused, storeSchedule } from '../schedules/schedules.js';
+import { putService } from '../services/rollouts.js';
+import { checkSecrets } from '../services/secrets.js';
 import { putHistory, withKept, withState } from './history.js';
 import {
   closeGates,

@@ -14,20 +14,25 @@ import {
   type PendingSchedule,
 } from '../../../model/deployment.js';
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import { must } from '../../../model/invariant.js';
 import { completeSchedule } from '../../../model/schedule.js';
 import { getVersion, needsMigration, type Service } from '../../../model/service.js';
-import { findLiveService, findPlan, hasSucceeded, isRolledOut } from '../../queries/deployments.js';
-import { findMigrationNeeds } from '../../queries/migration-needs.js';
-import { isUpToDate, listServicesOf } from '../../queries/secrets.js';
-import { isSame } from '../../queries/services.js';
+import { must } from '../../../model/util/invariant.js';
+import {
+  findLiveService,
+  findPlan,
+  hasSucceeded,
+  isRolledOut,
+} from '../../queries/deployments/deployments.js';
+import { findMigrationNeeds } from '../../queries/deployments/migration-order.js';
+import { isUpToDate, listServicesOf } from '../../queries/services/secrets.js';
+import { isSame } from '../../queries/services/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { listParts, type Manifest } from '../manifest/parts.js';
-import { putService, withGate } from '../rollouts.js';
-import { isScheduleStored, sameSchedule } from '../schedules.js';
-import { isServiceStored, pickSettings, storeService } from '../services.js';
+import { isScheduleStored, sameSchedule } from '../schedules/schedules.js';
+import { putService, withGate } from '../services/rollouts.js';
+import { isServiceStored, pickSettings, storeService } from '../services/services.js';
 import { completeDeployment } from './advance.js';
 import { addDeployment, createHistory, listChanges, putHistory } from './history.js';
+import { listParts, type Manifest } from './manifest-parts.js';
 import { listExclusive, withFormer } from './return-services.js';
 
 type Upsert = CommandOf<'upsertService'>;

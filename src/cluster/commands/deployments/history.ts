@@ -1,5 +1,6 @@
 /* Stores the deployments of an application, and keeps their history within its bounds. */
 
+import { partsOf } from '../../../model/access/scope.js';
 import {
   BEFORE_HISTORY,
   type Deployment,
@@ -12,10 +13,13 @@ import {
   type RollbackStep,
 } from '../../../model/deployment.js';
 import type { ScheduleSpec } from '../../../model/schedule.js';
-import { partsOf } from '../../../model/scope.js';
 import { getVersion, type ServiceSettings } from '../../../model/service.js';
-import { findLiveService, findPlan, listHeldSchedules } from '../../queries/deployments.js';
-import { isSame } from '../../queries/services.js';
+import {
+  findLiveService,
+  findPlan,
+  listHeldSchedules,
+} from '../../queries/deployments/deployments.js';
+import { isSame } from '../../queries/services/services.js';
 import { historyBytes } from '../../state/deployments.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 

@@ -4,7 +4,7 @@ import type { Outcome } from '../../../model/command.js';
 import type { DeploymentHistory, FormerService } from '../../../model/deployment.js';
 import { getMaxReplicas, type Service } from '../../../model/service.js';
 import type { ApplyContext } from '../../state/state.js';
-import { changeService } from '../change-service.js';
+import { changeService } from '../services/change.js';
 import { putHistory } from './history.js';
 import { mayHaveOverwritten } from './return-services.js';
 

@@ -15,13 +15,24 @@ import {
   type Service,
   type ServiceVersion,
 } from '../../../model/service.js';
-import { findLiveService, writeSameData } from '../../queries/deployments.js';
-import { getServingPins, listLostPins, listServicesOf, pinSecrets } from '../../queries/secrets.js';
-import { isSame, mayHaveRunUnstable, runsTheSame } from '../../queries/services.js';
+import { findLiveService, writeSameData } from '../../queries/deployments/deployments.js';
+import {
+  getServingPins,
+  listLostPins,
+  listServicesOf,
+  pinSecrets,
+} from '../../queries/services/secrets.js';
+import { isSame, mayHaveRunUnstable, runsTheSame } from '../../queries/services/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { returnToVersion } from '../change-service.js';
-import { asRollback, beginRollout, failRollout, putService, withGate } from '../rollouts.js';
-import { addVersion, createService, withSettings } from '../services.js';
+import { returnToVersion } from '../services/change.js';
+import {
+  asRollback,
+  beginRollout,
+  failRollout,
+  putService,
+  withGate,
+} from '../services/rollouts.js';
+import { addVersion, createService, withSettings } from '../services/services.js';
 
 /** Notes what a service of the application is now, before a deployment changes it. */
 export function toFormer(state: ClusterState, application: string, id: string): FormerService {

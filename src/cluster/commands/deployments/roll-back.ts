@@ -21,13 +21,13 @@ import {
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import { listSecretIds } from '../../../model/secret.js';
 import { isSingleWriter, MAX_SERVICES } from '../../../model/service.js';
-import { listServiceVolumes } from '../../queries/applications.js';
-import { findLiveService } from '../../queries/deployments.js';
+import { listServiceVolumes } from '../../queries/deployments/applications.js';
+import { findLiveService } from '../../queries/deployments/deployments.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { checkSchedule } from '../permissions.js';
-import { putService } from '../rollouts.js';
-import { checkSecrets } from '../secrets.js';
-import { checkVersionCount } from '../services.js';
+import { checkSchedule } from '../access/permissions.js';
+import { putService } from '../services/rollouts.js';
+import { checkSecrets } from '../services/secrets.js';
+import { checkVersionCount } from '../services/services.js';
 import { addDeployment, listChanges, toServiceChange } from './history.js';
 import {
   closeGates,

@@ -26,14 +26,14 @@
  *   any time.
  */
 
-import { groupSeqOf, placeOf, type Task } from '../../../model/model.js';
 import {
   type GroupRecord,
   getGroupLimits,
   type Halt,
   type RateBucket,
 } from '../../../model/queue.js';
-import { rateOpensAt, rateRecoversAt } from '../../../model/rate.js';
+import { rateOpensAt, rateRecoversAt } from '../../../model/queues/rate-limit.js';
+import { groupSeqOf, placeOf, type Task } from '../../../model/task.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type {
   GroupEntry,
@@ -45,8 +45,8 @@ import type {
   TaskEntry,
   TurnRank,
 } from '../entries.js';
-import { Heap, setHeapIndex } from '../heap.js';
 import { bucketBytes, groupBytes, LANE_BYTES } from '../sizes.js';
+import { Heap, setHeapIndex } from '../util/heap.js';
 
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;

@@ -4,9 +4,10 @@
  * suspended. So this is not a state or a pending reason, but an index beside them. It follows from
  * the tasks and their waits, is not stored, and no outcome of `apply` depends on it.
  */
-import { awaitsRetry } from '../../../model/attempts.js';
+
 import type { TaskId } from '../../../model/ids.js';
-import { addToSum } from '../../../model/multimap.js';
+import { awaitsRetry } from '../../../model/tasks/attempts.js';
+import { addToSum } from '../../../model/util/multimap.js';
 import type { TaskEntry } from '../entries.js';
 import type { ClusterState } from '../state.js';
 

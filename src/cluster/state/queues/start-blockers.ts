@@ -4,15 +4,15 @@
  */
 
 import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/model.js';
 import { getGroupLimits, type PendingReason } from '../../../model/queue.js';
-import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
+import { quotaSpentUntil, rateOpensAt } from '../../../model/queues/rate-limit.js';
+import type { Task } from '../../../model/task.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { QueueEntry, TaskEntry } from '../entries.js';
-import { delayReason, dueAt } from '../queue.js';
 import type { ClusterState } from '../state.js';
 import { findGroupLimit, findHalt, groupOpensAt, isInPausedGroup } from './groups.js';
 import { isPaused } from './paused.js';
+import { delayReason, dueAt } from './waiting-tasks.js';
 
 /** Why a pending task may not start on any node. */
 export interface StartBlocker {

@@ -1,5 +1,5 @@
 import type { ClusterTime } from '../../../model/time.js';
-import { Heap, setHeapIndex } from '../heap.js';
+import { Heap, setHeapIndex } from '../util/heap.js';
 
 interface Second {
   earliestAt: ClusterTime;

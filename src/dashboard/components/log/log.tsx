@@ -5,7 +5,7 @@
  */
 import type { ComponentChildren } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { pluralize } from '../../../model/counts.js';
+import { pluralize } from '../../../model/text/counts.js';
 import { count, LOCAL_ZONE } from '../../text.js';
 import { Section } from '../common.js';
 import { Download } from './download.js';

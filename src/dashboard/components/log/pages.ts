@@ -5,7 +5,7 @@
  * identifies one run of the task, and a byte offset into the output of that run. Each page says
  * where the next page begins. If that position is the same as before, there is no new output yet.
  */
-import { decodeTimes, splitOutput } from '../../../model/output-times.js';
+import { decodeTimes, splitOutput } from '../../../model/tasks/output-times.js';
 import type { LogOffset, LogPage } from '../../../protocol/schemas/logs.js';
 import { type ApiError, callApi, callWithRetries, sleep } from '../../api.js';
 import { untilVisible } from '../../hooks.js';

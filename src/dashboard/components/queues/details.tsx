@@ -1,13 +1,14 @@
 /** The sections of a queue's page that explain its problems, counts and settings. */
-import { pluralize } from '../../../model/counts.js';
-import { formatExactDuration } from '../../../model/durations.js';
+
 import { formatOptions } from '../../../model/options/option.js';
 import { QUEUE_ROWS } from '../../../model/options/queue.js';
 import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
-import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/rate.js';
-import { listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
-import { formatStarvation } from '../../../protocol/queue-text.js';
+import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/queues/rate-limit.js';
+import { listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.js';
+import { pluralize } from '../../../model/text/counts.js';
+import { formatExactDuration } from '../../../model/text/durations.js';
 import type { Bottleneck, QueueView, StarvedBy } from '../../../protocol/schemas/queues.js';
+import { formatStarvation } from '../../../protocol/text/queues.js';
 import { formatReason } from '../../conditions.js';
 import { linkTo } from '../../router.js';
 import { capitalize, count, duration, formatDateTime } from '../../text.js';

@@ -1,6 +1,6 @@
 import { useRef, useState } from 'preact/hooks';
-import { formatExactDuration } from '../../../model/durations.js';
 import { getOwnLimits, type StartLimits } from '../../../model/queue.js';
+import { formatExactDuration } from '../../../model/text/durations.js';
 import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';

@@ -1,6 +1,6 @@
 import { useRef, useState } from 'preact/hooks';
 import { hasWait, isFailing } from '../../../model/queue.js';
-import { CONDITIONS, countCondition } from '../../../model/task-condition.js';
+import { CONDITIONS, countCondition } from '../../../model/tasks/condition.js';
 import type { QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
 import { capitalize, count, duration } from '../../text.js';

@@ -1,6 +1,6 @@
 /** How long the tasks of a queue have recently waited and run, and which tasks ran longest. */
 
-import type { Percentiles, SlowTask } from '../../../protocol/schemas/times.js';
+import type { Percentiles, SlowTask } from '../../../protocol/schemas/task-times.js';
 import { preciseDuration } from '../../text.js';
 import { Ago, Section, State, TaskLink } from '../common.js';
 import { type Column, nodeColumn, Table } from '../table.js';

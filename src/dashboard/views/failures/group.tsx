@@ -1,5 +1,5 @@
-import { pluralize } from '../../../model/counts.js';
-import type { ErrorGroup, FailureCount } from '../../../model/error-groups.js';
+import type { ErrorGroup, FailureCount } from '../../../model/tasks/error-groups.js';
+import { pluralize } from '../../../model/text/counts.js';
 import { Ago, State } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';

@@ -4,7 +4,7 @@
  * clicks "Search further", the search starts again with more rounds.
  */
 import { useEffect, useState } from 'preact/hooks';
-import { type ErrorGroup, ErrorGroupTotals } from '../../../model/error-groups.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../../../model/tasks/error-groups.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { type ApiError, callApi, sleep } from '../../api.js';
 import { untilVisible } from '../../hooks.js';

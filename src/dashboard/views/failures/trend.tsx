@@ -1,4 +1,4 @@
-import { formatExactDuration } from '../../../model/durations.js';
+import { formatExactDuration } from '../../../model/text/durations.js';
 import { count, formatDayTime, formatTime } from '../../text.js';
 
 const BARS = 48;

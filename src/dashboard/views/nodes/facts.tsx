@@ -1,4 +1,4 @@
-import { toCondition } from '../../../model/node-order.js';
+import { toCondition } from '../../../model/nodes/sort-order.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { State } from '../../components/common.js';
 import { linkTo } from '../../router.js';

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact';
-import { pluralize } from '../../../model/counts.js';
+import { pluralize } from '../../../model/text/counts.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { Ago } from '../../components/common.js';
 import { linkTo } from '../../router.js';

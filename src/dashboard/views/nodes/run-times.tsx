@@ -1,5 +1,5 @@
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
+import type { HandlerRunTime } from '../../../protocol/schemas/task-times.js';
 import { Section, State } from '../../components/common.js';
 import { type Column, Table } from '../../components/table.js';
 import { count, preciseDuration } from '../../text.js';

@@ -1,4 +1,4 @@
-import { pluralize } from '../../../model/counts.js';
+import { pluralize } from '../../../model/text/counts.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { uniqueById } from '../../api.js';

@@ -1,6 +1,6 @@
 /** Loads the recent runs of a schedule. */
 import { useCallback, useState } from 'preact/hooks';
-import type { FinishedState, SerializedError } from '../../../model/model.js';
+import type { FinishedState, SerializedError } from '../../../model/task.js';
 import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi, collect, uniqueById } from '../../api.js';

@@ -1,12 +1,12 @@
 /** Retry, Run now and Cancel: the tasks to which each action applies, and who may use it. */
 
-import { hasBegun } from '../../../model/attempts.js';
-import { isJob } from '../../../model/kind.js';
-import { findDenial } from '../../../model/permissions.js';
+import { findDenial } from '../../../model/access/permissions.js';
 import type { PendingReason } from '../../../model/queue.js';
 import { listSecretIds } from '../../../model/secret.js';
-import { isCondition, matchesCondition } from '../../../model/task-condition.js';
-import { hasFailedUndo } from '../../../model/undo.js';
+import { hasFailedUndo } from '../../../model/steps/undo.js';
+import { hasBegun } from '../../../model/tasks/attempts.js';
+import { isCondition, matchesCondition } from '../../../model/tasks/condition.js';
+import { isJob } from '../../../model/tasks/kind.js';
 import type { BodyOf } from '../../../protocol/http.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi, type Tries } from '../../api.js';

@@ -2,7 +2,7 @@
  * The rows for attempts in a task's timeline. `task.attempts` has an entry for each *run*, which is
  * one assignment to a node. An attempt has several runs if its handler was suspended in between.
  */
-import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
+import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/tasks/attempts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, PageLink } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';

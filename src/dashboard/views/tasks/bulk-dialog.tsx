@@ -1,5 +1,5 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { pluralize } from '../../../model/counts.js';
+import { pluralize } from '../../../model/text/counts.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { Dialog } from '../../components/form.js';
 import { count } from '../../text.js';

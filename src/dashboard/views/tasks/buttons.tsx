@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
-import { pluralize } from '../../../model/counts.js';
-import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/history.js';
-import { hasFailedUndo } from '../../../model/undo.js';
+import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/steps/history.js';
+import { hasFailedUndo } from '../../../model/steps/undo.js';
+import { pluralize } from '../../../model/text/counts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';

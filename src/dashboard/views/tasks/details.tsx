@@ -1,9 +1,9 @@
 /** The Details section of a task's page: what the task belongs to, its times and its options. */
 import type { ComponentChildren } from 'preact';
-import { pluralize } from '../../../model/counts.js';
-import type { Condition } from '../../../model/model.js';
 import { formatOtherOptions } from '../../../model/options/task.js';
-import { formatPreemptor } from '../../../model/preemption.js';
+import type { Condition } from '../../../model/task.js';
+import { formatPreemptor } from '../../../model/tasks/preemption.js';
+import { pluralize } from '../../../model/text/counts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';

@@ -3,15 +3,15 @@
  * from an existing task, and `toRequest` turns the form into a request. Common options have their
  * own fields, and the user edits all other options as JSON in the field `more`.
  */
-import { HIDDEN } from '../../../model/access.js';
-import { formatExactDuration } from '../../../model/durations.js';
-import { parsePayload, stringifyJson } from '../../../model/json-numbers.js';
-import type { Run } from '../../../model/model.js';
+import { HIDDEN } from '../../../model/access/credentials.js';
 import { lacking, type Rows } from '../../../model/options/option.js';
 import { ROWS_BY_RUN_TYPE } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
-import { formatWords, parseWords } from '../../../protocol/run-text.js';
+import type { Run } from '../../../model/task.js';
+import { formatExactDuration } from '../../../model/text/durations.js';
+import { parsePayload, stringifyJson } from '../../../model/util/json-numbers.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
+import { formatWords, parseWords } from '../../../protocol/text/run.js';
 import { ApiError } from '../../api.js';
 import { toNumberOrText } from '../../components/form.js';
 

@@ -1,7 +1,8 @@
 /** Facts about a task that several views derive from its fields. */
-import { isFailure } from '../../../model/attempts.js';
-import type { Run, WorkflowRun } from '../../../model/model.js';
-import { REASON_NAMES } from '../../../model/task-condition.js';
+
+import type { Run, WorkflowRun } from '../../../model/task.js';
+import { isFailure } from '../../../model/tasks/attempts.js';
+import { REASON_NAMES } from '../../../model/tasks/condition.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { capitalize, clusterNow, duration } from '../../text.js';
 

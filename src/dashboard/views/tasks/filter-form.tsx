@@ -3,9 +3,9 @@
  * why a task waits, and covers one or more detailed pending reasons.
  */
 import { useLayoutEffect, useState } from 'preact/hooks';
-import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
-import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
-import { UNDO_LABELS } from '../../../model/undo.js';
+import { UNDO_LABELS } from '../../../model/steps/undo.js';
+import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.js';
+import { getSelectedKind, type KindFilter } from '../../../model/tasks/kind.js';
 import { type Tab, Tabs } from '../../components/common.js';
 import { Choice, Field, Form } from '../../components/form.js';
 import { formatReason, toListFilter } from '../../conditions.js';

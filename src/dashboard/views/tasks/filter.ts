@@ -1,11 +1,12 @@
 /** Reads the filters for tasks from the address, checks them, and converts them for the API. */
-import { parseDurationMs } from '../../../model/durations.js';
-import { isFingerprint } from '../../../model/error-groups.js';
+
 import { isId } from '../../../model/ids.js';
-import { KIND_FILTERS } from '../../../model/kind.js';
 import { PENDING_REASONS } from '../../../model/queue.js';
-import { CONDITIONS, isCondition } from '../../../model/task-condition.js';
-import { UNDO_STATES } from '../../../model/undo.js';
+import { UNDO_STATES } from '../../../model/steps/undo.js';
+import { CONDITIONS, isCondition } from '../../../model/tasks/condition.js';
+import { isFingerprint } from '../../../model/tasks/error-groups.js';
+import { KIND_FILTERS } from '../../../model/tasks/kind.js';
+import { parseDurationMs } from '../../../model/text/durations.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';

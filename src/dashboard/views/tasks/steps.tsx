@@ -1,5 +1,5 @@
-import { stringifyJson } from '../../../model/json-numbers.js';
-import { describePayload } from '../../../model/payload.js';
+import { describePayload } from '../../../model/tasks/payload.js';
+import { stringifyJson } from '../../../model/util/json-numbers.js';
 import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.js';
 import type { Bar, TimeRow } from '../../components/time-chart.js';
 import { linkTo } from '../../router.js';

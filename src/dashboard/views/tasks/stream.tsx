@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
-import { HANDLER_STEP } from '../../../model/stream.js';
+import { HANDLER_STEP } from '../../../model/steps/stream.js';
 import type { StreamPage } from '../../../protocol/schemas/task-streams.js';
 import { type ApiError, callApi, isTransient, sleep } from '../../api.js';
 import { ErrorMessage, Section } from '../../components/common.js';

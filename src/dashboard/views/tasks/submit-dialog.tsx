@@ -1,8 +1,8 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { v7 as createUuid } from 'uuid';
-import { describePayload } from '../../../model/payload.js';
+import { inScope, toScope } from '../../../model/access/scope.js';
 import { defaultQueue } from '../../../model/queue.js';
-import { inScope, toScope } from '../../../model/scope.js';
+import { describePayload } from '../../../model/tasks/payload.js';
 import { formatFieldProblem } from '../../../protocol/errors.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callApi, callWithRetries, isTransient, type Tries } from '../../api.js';

@@ -1,10 +1,10 @@
 /** The table of the Tasks page, in which the user can select rows for an action. */
 
 import { useMemo, useRef } from 'preact/hooks';
-import { getShownAttempt, getShownLimit } from '../../../model/attempts.js';
-import { summarizeError } from '../../../model/error-text.js';
-import { getCondition } from '../../../model/task-condition.js';
-import { UNDO_LABELS } from '../../../model/undo.js';
+import { UNDO_LABELS } from '../../../model/steps/undo.js';
+import { getShownAttempt, getShownLimit } from '../../../model/tasks/attempts.js';
+import { getCondition } from '../../../model/tasks/condition.js';
+import { summarizeError } from '../../../model/tasks/error-text.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, State } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';

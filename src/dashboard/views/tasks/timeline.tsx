@@ -1,8 +1,12 @@
 import { useEffect, useState } from 'preact/hooks';
-import { getShownAttempt, getShownLimit, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
-import { pluralize } from '../../../model/counts.js';
-import { describeUnusedSignals } from '../../../model/history.js';
-import { addToSum } from '../../../model/multimap.js';
+import { describeUnusedSignals } from '../../../model/steps/history.js';
+import {
+  getShownAttempt,
+  getShownLimit,
+  MAX_RETAINED_ATTEMPTS,
+} from '../../../model/tasks/attempts.js';
+import { pluralize } from '../../../model/text/counts.js';
+import { addToSum } from '../../../model/util/multimap.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { Section } from '../../components/common.js';

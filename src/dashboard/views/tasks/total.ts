@@ -1,4 +1,4 @@
-import { type Condition, countCondition, isCondition } from '../../../model/task-condition.js';
+import { type Condition, countCondition, isCondition } from '../../../model/tasks/condition.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
 import { callApi } from '../../api.js';
 import { countConditions } from '../../conditions.js';

@@ -1,6 +1,6 @@
 import { useMemo, useRef, useState } from 'preact/hooks';
 import { v7 } from 'uuid';
-import { describeWaits, type WaitKind } from '../../../model/history.js';
+import { describeWaits, type WaitKind } from '../../../model/steps/history.js';
 import type { CheckpointView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';

@@ -9,10 +9,10 @@
 
 import type { Socket } from 'node:net';
 import { NO_SERVER } from '../../../../raft/ids.js';
-import { clusterDigest } from '../../../client/fetch-ca.js';
-import type { Role, Token } from '../../../model/access.js';
+import { clusterDigest } from '../../../client/access/fetch-ca.js';
+import type { Role, Token } from '../../../model/access/credentials.js';
+import { allows, type RequiredRole } from '../../../model/access/permissions.js';
 import type { NodeId } from '../../../model/ids.js';
-import { allows, type RequiredRole } from '../../../model/permissions.js';
 import { PROXY_HINT, QuorateError, TOKEN_HINT } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { routes } from '../../../protocol/routes.js';
@@ -21,7 +21,7 @@ import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { parseLogin } from '../../keys/login.js';
 import { hasSecret } from '../../keys/token.js';
-import { hasJoined } from '../../members/address-book.js';
+import { hasJoined } from '../../membership/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from '../../shared/roles.js';
 import { CertificateVerifier } from './client-certificate.js';
@@ -30,7 +30,7 @@ import { authenticateNode } from './node-token.js';
 export interface AuthorizerOptions {
   readonly replica: Replica;
   readonly clock: Clock;
-  /** The token in this manager's data directory (keys/console.ts). */
+  /** The token in this manager's data directory (keys/console-key.ts). */
   readonly console: Token;
   /** Whether the token with this id is being written to the cluster's state. */
   readonly isPending: (id: string) => boolean;

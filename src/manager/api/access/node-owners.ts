@@ -6,9 +6,9 @@
  * An agent is a manager and a worker in one process. Its node stays reserved while it is down.
  */
 
-import { type ClaimRejection, findOwningAgent } from '../../../cluster/commands/node-owners.js';
+import { type ClaimRejection, findOwningAgent } from '../../../cluster/commands/nodes/owners.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import type { WorkerCredential } from '../../../model/access.js';
+import type { WorkerCredential } from '../../../model/access/credentials.js';
 import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody } from '../../../protocol/schemas/workers.js';

@@ -15,10 +15,10 @@ import type {
 import { hasTarget } from '../../notify/leader.js';
 import { channelNotFound } from '../../shared/errors.js';
 import { measureJson } from '../../shared/json-size.js';
-import { requireDuration } from '../../specs/task-options.js';
+import { requireDuration } from '../../tasks/options.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './outcomes.js';
+import { proposeOrThrow } from './propose.js';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
   const getChannel = (name: string): Channel => {

@@ -5,12 +5,12 @@
 
 import { NO_SERVER } from '../../../../raft/ids.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
-import { raiseVersion } from '../../../cluster/commands/versions.js';
+import { raiseVersion } from '../../../cluster/commands/cluster-version.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
+import { EVERYTHING, type Scope, scopeOf } from '../../../model/access/scope.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
-import { EVERYTHING, type Scope, scopeOf } from '../../../model/scope.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type {
@@ -20,7 +20,7 @@ import type {
 } from '../../../protocol/schemas/cluster.js';
 import type { Verification } from '../../../protocol/schemas/managers.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
-import { hasJoined } from '../../members/address-book.js';
+import { hasJoined } from '../../membership/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { getFailureTolerance } from '../../summaries/failure-tolerance.js';
 import { listPauses } from '../../summaries/pauses.js';
@@ -28,8 +28,8 @@ import { countTasks } from '../../summaries/tasks.js';
 import { implement } from '../api.js';
 import { toStoreView } from './backups/store.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './outcomes.js';
-import { getClusterRef, requireLeadership } from './reads.js';
+import { proposeOrThrow } from './propose.js';
+import { getClusterRef, requireLeadership } from './read-consistency.js';
 
 export function clusterHandlers(options: HandlersOptions) {
   const { replica } = options;

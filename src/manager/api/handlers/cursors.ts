@@ -3,8 +3,12 @@
  * cluster is recovered or restored, and the positions of the old timeline then lose their meaning.
  */
 
+import {
+  compareTimelines,
+  formatTimeline,
+  parseTimeline,
+} from '../../../protocol/cluster-timeline.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
-import { compareTimelines, formatTimeline, parseTimeline } from '../../../protocol/timeline.js';
 import type { Replica } from '../../replica/replica.js';
 
 /** Returns null after the last page. */

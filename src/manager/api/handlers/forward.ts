@@ -1,4 +1,4 @@
-import { unreachable } from '../../../client/response.js';
+import { unreachable } from '../../../client/transport/response.js';
 import { fromProblem, QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../../protocol/http.js';
 import { isWrite, type JsonRoute } from '../../../protocol/routes.js';
@@ -11,7 +11,7 @@ import {
   TOO_DEEP,
   tooDeep,
 } from '../../shared/json-size.js';
-import { requireDuration } from '../../specs/task-options.js';
+import { requireDuration } from '../../tasks/options.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 

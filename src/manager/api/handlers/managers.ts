@@ -1,6 +1,7 @@
 /**
  * The routes that list, add, change and remove managers. The managers are recorded in the address
- * book, which is part of Raft's configuration. members/requests.ts decides which changes are safe.
+ * book, which is part of Raft's configuration. membership/requests.ts decides which changes are
+ * safe.
  *
  * A new cluster accepts no commands until the book's `minVoters` managers have joined. From then
  * on, `minVoters` is 0.
@@ -9,16 +10,16 @@
 import type { ServerId } from '../../../../raft/ids.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import type { ManagerAction } from '../../../model/event-types.js';
+import { formatTimeline } from '../../../protocol/cluster-timeline.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/schemas/managers.js';
-import { formatTimeline } from '../../../protocol/timeline.js';
 import {
   type AddressBook,
   findManagerByName,
   hasJoined,
   type ManagerEntry,
   parseAddressBook,
-} from '../../members/address-book.js';
+} from '../../membership/address-book.js';
 import {
   checkOkToStop,
   join,
@@ -27,12 +28,12 @@ import {
   type ProbedHealth,
   remove,
   setVotes,
-} from '../../members/requests.js';
+} from '../../membership/requests.js';
 import { probeVoters } from '../../replica/readiness.js';
 import type { Replica } from '../../replica/replica.js';
 import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './outcomes.js';
+import { proposeOrThrow } from './propose.js';
 
 export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const { config, members, membership } = replica;

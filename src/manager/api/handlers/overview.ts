@@ -1,13 +1,13 @@
 /** Computes the first page of the dashboard, and serves the alerts. */
 
-import { countPrefetched } from '../../../cluster/queries/prefetch.js';
-import { countDevices } from '../../../cluster/state/fit.js';
-import { isDegraded } from '../../../cluster/state/health.js';
+import { countPrefetched } from '../../../cluster/queries/tasks/prefetch.js';
+import { isDegraded } from '../../../cluster/state/nodes/failure-rates.js';
+import { countDevices } from '../../../cluster/state/nodes/placement.js';
 import { isPaused } from '../../../cluster/state/queues/paused.js';
-import { getQueueSettings } from '../../../cluster/state/queues/queue-table.js';
+import { getQueueSettings } from '../../../cluster/state/queues/table.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { isCrashLooping } from '../../../model/node-crashes.js';
-import { isWithin, scopeOf } from '../../../model/scope.js';
+import { isWithin, scopeOf } from '../../../model/access/scope.js';
+import { isCrashLooping } from '../../../model/nodes/crashes.js';
 import { parsePortKind } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
@@ -18,7 +18,7 @@ import { type ApiHandlers, implement } from '../api.js';
 import { clusterView } from './cluster.js';
 import { managerHandlers } from './managers.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent } from './reads.js';
+import { untilConsistent } from './read-consistency.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;

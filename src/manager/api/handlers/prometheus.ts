@@ -1,8 +1,8 @@
 import type { ResponseOf } from '../../../protocol/http.js';
-import { listScrapeTargets } from '../../members/targets.js';
+import { listScrapeTargets } from '../../membership/scrape-targets.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { requireLeadership } from './reads.js';
+import { requireLeadership } from './read-consistency.js';
 
 type Target = ResponseOf<'listTargets'>[number];
 

@@ -3,14 +3,14 @@
 import { getRule } from '../../../cluster/commands/table.js';
 import { MAX_CHANNELS } from '../../../model/channel.js';
 import type { Command, CommandOf, Rejection } from '../../../model/command.js';
+import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
+import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../model/queue.js';
+import { describeUnset } from '../../../model/secret.js';
 import {
   HISTORY_LIMITS,
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
-} from '../../../model/history.js';
-import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
-import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../model/queue.js';
-import { describeUnset } from '../../../model/secret.js';
+} from '../../../model/steps/history.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import {

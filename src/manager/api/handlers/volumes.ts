@@ -15,9 +15,9 @@ import {
   listVolumeUsers,
 } from '../../../cluster/queries/volumes.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import { inScope, scopeOf } from '../../../model/access/scope.js';
 import { toWallTime } from '../../../model/dates.js';
 import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
-import { inScope, scopeOf } from '../../../model/scope.js';
 import { toLeftoverName, type Volume } from '../../../model/volume.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
@@ -28,8 +28,8 @@ import { type Caller, getActor } from '../../shared/roles.js';
 import { summarizeVolumeBackups } from '../../summaries/backups.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { COMMAND_BYTES, proposeOrThrow } from './outcomes.js';
-import { requireLeadership, untilConsistent } from './reads.js';
+import { COMMAND_BYTES, proposeOrThrow } from './propose.js';
+import { requireLeadership, untilConsistent } from './read-consistency.js';
 
 /** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */
 const COPY_WAIT_MS = 3000;

@@ -1,7 +1,7 @@
 /** Runs the authorizer for each HTTP request, and stores the caller on the request. */
 
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import type { RequiredRole } from '../../../model/permissions.js';
+import type { RequiredRole } from '../../../model/access/permissions.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';

@@ -1,5 +1,5 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
-import { stringifyJson } from '../../../model/json-numbers.js';
+import { stringifyJson } from '../../../model/util/json-numbers.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';

@@ -6,7 +6,7 @@
 import { isUtf8 } from 'node:buffer';
 import type { IncomingHttpHeaders } from 'node:http';
 import type { FastifyInstance } from 'fastify';
-import { parseDocument } from '../../../model/json-numbers.js';
+import { parseDocument } from '../../../model/util/json-numbers.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
 import { MIN_COUNTED_BYTES, type ParseBudget, scanJson } from './parse-budget.js';

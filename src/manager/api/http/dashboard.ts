@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { gzipSync } from 'node:zlib';
 import type { FastifyInstance } from 'fastify';
-import { PAGE_ASSETS, PAGES } from '../../../protocol/pages.js';
+import { PAGE_ASSETS, PAGES } from '../../../protocol/dashboard-pages.js';
 import { readAsset } from './dashboard-files.js';
 
 const PAGE_PATHS = PAGES.flatMap(({ path, detail }) =>

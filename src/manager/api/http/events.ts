@@ -1,4 +1,4 @@
-/** Writes the stream of events (handlers/events.ts) to an HTTP response. */
+/** Writes the stream of events (handlers/events/events.ts) to an HTTP response. */
 
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply, FastifyRequest } from 'fastify';

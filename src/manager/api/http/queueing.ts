@@ -8,7 +8,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { BUSY_HEADER, isLongPoll, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Clock } from '../../../shared/clock.js';
-import { classifyByTimeout, PatienceTracker } from '../../overload/patience.js';
+import { classifyByTimeout, PatienceTracker } from '../../overload/caller-timeouts.js';
 import { MAX_DELAY_MS, type Patience } from '../../overload/work-lane.js';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
 import type { CallContext } from '../api.js';

@@ -1,4 +1,4 @@
-import { stringifyJson } from '../../../model/json-numbers.js';
+import { stringifyJson } from '../../../model/util/json-numbers.js';
 import type { SubmitResult } from '../../../protocol/schemas/tasks.js';
 
 /** PERF: submit results skip JSON.stringify, as ids (ID_PATTERN) and states need no escaping. */

@@ -2,7 +2,7 @@
 
 import type { Socket } from 'node:net';
 import type { Server, TlsOptions } from 'node:tls';
-import { CLUSTER_NAME } from '../../../client/trust.js';
+import { CLUSTER_NAME } from '../../../client/access/trust.js';
 import { problem, TOKEN_HINT } from '../../../protocol/errors.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';

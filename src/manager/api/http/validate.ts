@@ -6,8 +6,8 @@
 
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
+import { didYouMean } from '../../../protocol/did-you-mean.js';
 import type { FieldPath, FieldProblem } from '../../../protocol/errors.js';
-import { didYouMean } from '../../../protocol/nearest.js';
 
 /** Returns null if the value is valid, else the first invalid field and what was expected there. */
 export type Validator = (value: unknown) => FieldProblem | null;

@@ -4,8 +4,9 @@
  * defines the messages, and `WorkerGateway` handles them.
  */
 
-import { parseDocument } from '../../../model/json-numbers.js';
+import { parseDocument } from '../../../model/util/json-numbers.js';
 import { VERSIONS } from '../../../model/versions.js';
+import type { ClusterRef } from '../../../protocol/cluster-timeline.js';
 import {
   API_ERRORS,
   isPermanent,
@@ -18,7 +19,6 @@ import { routes } from '../../../protocol/routes.js';
 import { ClusterRefSchema } from '../../../protocol/schemas/cluster.js';
 import { Id } from '../../../protocol/schemas/common.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
-import type { ClusterRef } from '../../../protocol/timeline.js';
 import {
   type LeaderInfo,
   parseHeartbeat,
@@ -106,8 +106,9 @@ const validateCluster = compileValidator(ClusterRefSchema);
 const validateId = compileValidator(Id);
 
 /**
- * The leader's own streams (leadership/watches.ts) track which updates the worker has received.
- * Setting `confirms` promises such a stream a call of `received` for each acknowledged update.
+ * The leader's own streams (leadership/assignments/watches.ts) track which updates the worker has
+ * received. Setting `confirms` promises such a stream a call of `received` for each acknowledged
+ * update.
  */
 type UpdateStream = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };
 

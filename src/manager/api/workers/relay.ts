@@ -2,7 +2,7 @@ import { nodeId as toNodeId } from '../../../model/ids.js';
 import { fromProblem, QuorateError } from '../../../protocol/errors.js';
 import type { Transport } from '../../../protocol/transport.js';
 import type { Replica } from '../../replica/replica.js';
-import { checkWorkerCluster } from '../handlers/check-cluster.js';
+import { checkWorkerCluster } from '../handlers/nodes/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';
 import type { GatewayOptions } from './gateway.js';
 

@@ -1,4 +1,4 @@
-import { nextWaitEndsAt } from '../../../cluster/queries/due-waits.js';
+import { nextWaitEndsAt } from '../../../cluster/queries/steps/due-waits.js';
 import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';

@@ -1,12 +1,12 @@
 import type { ServerId, Term } from '../../../../raft/ids.js';
 import type { Storage } from '../../../../storage/storage.js';
-import type { VersionReport } from '../../../cluster/commands/versions.js';
+import type { VersionReport } from '../../../cluster/commands/cluster-version.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
-import type { TextReader } from '../../../cluster/state/texts.js';
+import type { TextReader } from '../../../cluster/state/tasks/inputs-on-disk.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
-import type { NodeUsage } from '../../../model/node-usage.js';
-import type { PayloadReader } from '../../../model/payload.js';
+import type { NodeUsage } from '../../../model/nodes/usage.js';
+import type { PayloadReader } from '../../../model/tasks/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
 import type { Clock } from '../../../shared/clock.js';
@@ -15,14 +15,14 @@ import type { HandoffState } from '../../peers/transport.js';
 import type { ManagerFlags } from '../../shared/cluster-flags.js';
 import type { ManagerConfig } from '../../shared/config.js';
 import type { DiskLevel } from '../../shared/disk-space.js';
-import type { QueueRecorder } from '../../shared/queue-recorder.js';
+import type { QueueRecorder } from '../../shared/queues/recorder.js';
+import type { Watches } from '../assignments/watches.js';
 import type { ClusterClock } from '../cluster-clock.js';
 import type { HandoffCache } from '../handoff-cache.js';
 import type { LeaderCounts } from '../leader-counts.js';
-import type { Liveness } from '../liveness.js';
-import type { Machines } from '../machines.js';
+import type { Machines } from '../manager-reports.js';
+import type { Liveness } from '../nodes/liveness.js';
 import type { StallWatch } from '../queues/stall-watch.js';
-import type { Watches } from '../watches.js';
 
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {

@@ -9,8 +9,8 @@ import { type DeploymentPlan, getLatest } from '../../../model/deployment.js';
 import type { ScheduleId } from '../../../model/ids.js';
 import { toTriggerTime } from '../../../model/schedule.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { TriggerError } from '../../cron/next-run.js';
-import { nextOccurrence } from '../../cron/trigger.js';
+import { TriggerError } from '../../schedules/cron.js';
+import { nextOccurrence } from '../../schedules/trigger.js';
 import type { Controller } from './controller.js';
 
 const INTERVAL_MS = 100;

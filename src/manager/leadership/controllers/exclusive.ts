@@ -16,7 +16,7 @@
  * cannot use the time in the log, which is from before the commit and can jump.
  *
  * We assume that the leader's clock runs at most 10 % faster than the worker's clock, and that a
- * kill takes at most 2 s. `leaseWaitMs` includes both margins (model/lease.ts).
+ * kill takes at most 2 s. `leaseWaitMs` includes both margins (model/tasks/lease.ts).
  *
  * Source: Gray and Cheriton, "Leases" (SOSP 1989).
  * Reasons: docs/decisions/attempts.md#exclusive-leases.
@@ -24,7 +24,7 @@
 
 import type { Command } from '../../../model/command.js';
 import type { Epoch } from '../../../model/ids.js';
-import { leaseWaitMs, MAX_LEASE_DURATION_MS } from '../../../model/lease.js';
+import { leaseWaitMs, MAX_LEASE_DURATION_MS } from '../../../model/tasks/lease.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Controller, ControllerContext } from './controller.js';
 

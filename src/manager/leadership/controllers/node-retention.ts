@@ -1,6 +1,6 @@
-import { isLeftByInstance } from '../../../cluster/queries/instance-nodes.js';
-import type { RecordLookup } from '../../../cluster/state/finished.js';
+import { isLeftByInstance } from '../../../cluster/queries/services/instance-nodes.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
+import type { RecordLookup } from '../../../cluster/state/tasks/finished.js';
 import { downtimeSince } from '../../../model/dates.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Controller, ControllerContext } from './controller.js';

@@ -4,7 +4,7 @@
  * proposed anyway, or `reconcile` proposes them after an event has woken this controller. Some
  * obstacles end without an event, so a *sweep* also asks for a pass every second.
  */
-import { anyPlaceable } from '../../../cluster/state/queue.js';
+import { anyPlaceable } from '../../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';

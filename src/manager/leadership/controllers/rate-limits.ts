@@ -1,4 +1,4 @@
-import { nextLimitOpensAt } from '../../../cluster/state/queues/queue-table.js';
+import { nextLimitOpensAt } from '../../../cluster/state/queues/table.js';
 import type { Timer } from '../../../shared/clock.js';
 import type { Controller, ControllerContext } from './controller.js';
 

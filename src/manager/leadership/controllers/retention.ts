@@ -18,20 +18,20 @@ import {
   isOlderThan,
   MAX_PURGED_TASKS,
   selectPurge,
-} from '../../../cluster/queries/retention.js';
+} from '../../../cluster/queries/tasks/retention.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
 import {
   type OutcomeCounts,
   type RecordLookup,
   sumOutcomes,
-} from '../../../cluster/state/finished.js';
-import type { SlotGroup } from '../../../cluster/state/pack-header.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+} from '../../../cluster/state/tasks/finished.js';
+import type { SlotGroup } from '../../../cluster/state/tasks/pack-header.js';
 import { toSchedulingQueue } from '../../../model/queue.js';
 import { DEFAULT_SETTINGS } from '../../../model/settings.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import { getLargest } from '../../shared/cluster-flags.js';
 import type { Limits } from '../../shared/config.js';
-import { REPORT_TTL_MS } from '../machines.js';
+import { REPORT_TTL_MS } from '../manager-reports.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
 /** The pause after a pass that found little to delete. */

@@ -15,8 +15,8 @@ import type { ClusterTime } from '../../../model/time.js';
 import { countTasks } from '../../../model/workflow.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import { TriggerError } from '../../cron/next-run.js';
-import { getDueOccurrences } from '../../cron/trigger.js';
+import { TriggerError } from '../../schedules/cron.js';
+import { getDueOccurrences } from '../../schedules/trigger.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 

@@ -12,11 +12,11 @@
  * - Other changes of the state happen all the time in a cluster that runs jobs. They shorten the
  *   rest of a steady service (see `isSteady`) to BUSY_REST_MS, and end the rests of the others.
  */
-import { isLeaving, observe } from '../../../cluster/queries/services.js';
+import { isLeaving, observe } from '../../../cluster/queries/services/services.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
-import { isLow } from '../../../model/node-usage.js';
+import { isLow } from '../../../model/nodes/usage.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { planService } from '../../../scheduler/services/reconcile.js';

@@ -4,13 +4,14 @@
  * timeout plus the time allowed for stopping plus a margin. An attempt that outlasts this deadline
  * is *stuck*.
  */
-import { Heap } from '../../../cluster/state/heap.js';
+
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { getStopCause, LATE_CALL_IN_BATCH } from '../../../model/attempts.js';
-import { MAX_WAIT_IN_SLOT_MS } from '../../../model/history.js';
+import { Heap } from '../../../cluster/state/util/heap.js';
 import type { Epoch, TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/model.js';
-import { getMaxStopWait, type StopOrderEntry } from '../../../model/stop-order.js';
+import { getMaxStopWait, type StopOrderEntry } from '../../../model/services/stop-order.js';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.js';
+import type { Task } from '../../../model/task.js';
+import { getStopCause, LATE_CALL_IN_BATCH } from '../../../model/tasks/attempts.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Controller, ControllerContext } from './controller.js';
 

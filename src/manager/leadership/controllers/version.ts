@@ -1,9 +1,9 @@
 /**
  * The cluster's *version* selects the rules by which all managers apply commands, so it may rise
  * only as far as every manager's build allows. The first version of a new cluster is set by
- * replica/leader-role.ts.
+ * replica/leader/role.ts.
  */
-import { nextVersionCommand } from '../../../cluster/commands/versions.js';
+import { nextVersionCommand } from '../../../cluster/commands/cluster-version.js';
 import { isVersionUnset } from '../../../model/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 

@@ -3,9 +3,9 @@ import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
-import { formatDuration, formatExactDuration } from '../../../model/durations.js';
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
-import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
+import { quotaSpentUntil, rateOpensAt } from '../../../model/queues/rate-limit.js';
+import { formatDuration, formatExactDuration } from '../../../model/text/durations.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 

@@ -1,7 +1,7 @@
 import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.js';
 import { findEventPack, positionSince } from '../../../cluster/queries/events.js';
-import type { RecordLookup } from '../../../cluster/state/finished.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import type { RecordLookup } from '../../../cluster/state/tasks/finished.js';
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import type { ClusterTime } from '../../../model/time.js';
 

@@ -1,11 +1,11 @@
 import type { NodeEntry, TaskEntry } from '../../../cluster/state/entries.js';
-import type { RecordLookup } from '../../../cluster/state/finished.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { isStuck } from '../../../model/attempts.js';
+import type { RecordLookup } from '../../../cluster/state/tasks/finished.js';
 import { downtimeSince } from '../../../model/dates.js';
 import { taskId } from '../../../model/ids.js';
-import { isJob } from '../../../model/kind.js';
-import type { AttemptUsage } from '../../../model/task-usage.js';
+import { isStuck } from '../../../model/tasks/attempts.js';
+import { isJob } from '../../../model/tasks/kind.js';
+import type { AttemptUsage } from '../../../model/tasks/usage.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { findStalls, type Stall } from './stalls.js';
 import { UsualDurations } from './usual-durations.js';

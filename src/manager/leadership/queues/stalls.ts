@@ -26,14 +26,14 @@ import {
   getUsed,
   isHandlerBusy,
   toAmounts,
-} from '../../../cluster/state/fit.js';
+} from '../../../cluster/state/nodes/placement.js';
 import { findGroupLimit, isStopped } from '../../../cluster/state/queues/groups.js';
 import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { isJob } from '../../../model/kind.js';
-import { getOrCreate } from '../../../model/multimap.js';
 import { getGroupLimits } from '../../../model/queue.js';
+import { isJob } from '../../../model/tasks/kind.js';
 import type { ClusterTime } from '../../../model/time.js';
+import { getOrCreate } from '../../../model/util/multimap.js';
 
 /** The scheduler may not have looked at a task yet that has waited for less than this. */
 const MIN_WAIT_MS = 30_000;

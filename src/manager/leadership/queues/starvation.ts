@@ -9,10 +9,10 @@
  */
 import { canEverRun } from '../../../cluster/queries/volumes.js';
 import type { QueueEntry, SchedulingClass } from '../../../cluster/state/entries.js';
-import { getCapacity, toAmounts } from '../../../cluster/state/fit.js';
+import { getCapacity, toAmounts } from '../../../cluster/state/nodes/placement.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Amounts } from '../../../model/places.js';
-import { inScope, type Scope } from '../../../model/scope.js';
+import { inScope, type Scope } from '../../../model/access/scope.js';
+import type { Amounts } from '../../../model/services/replica-places.js';
 import type { QueueView, StarvedBy } from '../../../protocol/schemas/queues.js';
 import { scanNodes } from '../../../scheduler/explain/pending-reason.js';
 import { lacksResource, usesRoom } from './stalls.js';

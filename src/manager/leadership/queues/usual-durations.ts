@@ -1,7 +1,7 @@
-import { type RecordLookup, readPack } from '../../../cluster/state/finished.js';
-import { getSlot, type SlotGroup } from '../../../cluster/state/pack-header.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Attempt } from '../../../model/model.js';
+import { type RecordLookup, readPack } from '../../../cluster/state/tasks/finished.js';
+import { getSlot, type SlotGroup } from '../../../cluster/state/tasks/pack-header.js';
+import type { Attempt } from '../../../model/task.js';
 import type { ClusterTime } from '../../../model/time.js';
 
 const MAX_SAMPLES = 100;

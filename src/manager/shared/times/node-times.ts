@@ -11,9 +11,9 @@
  */
 
 import type { NodeId } from '../../../model/ids.js';
-import { getOrCreate } from '../../../model/multimap.js';
 import type { ClusterTime } from '../../../model/time.js';
-import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
+import { getOrCreate } from '../../../model/util/multimap.js';
+import type { HandlerRunTime } from '../../../protocol/schemas/task-times.js';
 import { RecentPeriods } from './recent-periods.js';
 
 /** A period has room for this many pairs of a handler and a node. Each takes about 300 bytes. */

@@ -1,6 +1,6 @@
 import type { ClusterEvent } from '../../../cluster/state/state.js';
 import type { ClusterTime } from '../../../model/time.js';
-import type { QueueTimesView, SlowTask } from '../../../protocol/schemas/times.js';
+import type { QueueTimesView, SlowTask } from '../../../protocol/schemas/task-times.js';
 import { Distribution } from './distribution.js';
 import { RecentPeriods } from './recent-periods.js';
 

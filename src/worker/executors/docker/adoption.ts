@@ -5,10 +5,11 @@
  * The labels omit variables, secrets and the contents of files, because monitoring tools export
  * labels. Those values are read back from the container itself.
  */
-import type { ContainerRun } from '../../../model/model.js';
+
 import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
-import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
 import { isSecretId } from '../../../model/secret.js';
+import type { ContainerRun } from '../../../model/task.js';
+import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/workflow-parameters.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import { listSecretVariables } from '../../resources/attempt-resources.js';
@@ -16,7 +17,7 @@ import { recoverSecrets } from '../../resources/resolve-run.js';
 import type { AdoptedAttempt } from '../executor.js';
 import type { ContainerSummary } from './api-types.js';
 import type { DockerClient } from './client.js';
-import { findDigest } from './image.js';
+import { findDigest } from './images/image.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { fetchValueFile } from './results-archive.js';
 

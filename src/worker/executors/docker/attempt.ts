@@ -2,7 +2,7 @@
  * Runs one attempt in a container. If nothing goes wrong, the steps are:
  *
  * 1. Create the container, and copy files into it (container-setup.ts).
- * 2. Attach to its output (container-output.ts), and start it.
+ * 2. Attach to its output (logs/output.ts), and start it.
  * 3. Wait for its exit, and for the rest of its output.
  * 4. Decide the outcome (exit-outcome.ts). The executor removes the container later.
  *
@@ -17,7 +17,7 @@
  * An exclusive attempt also has a *watchdog*, a process that kills the container when the attempt's
  * lease ends. A *preflight* only creates a container, to check that a new version could run here.
  */
-import type { ContainerRun } from '../../../model/model.js';
+import type { ContainerRun } from '../../../model/task.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { pause, type Timer, waitAtMost } from '../../../shared/clock.js';
@@ -41,23 +41,23 @@ import type { ContainerState } from './api-types.js';
 import { DockerApiError, DockerUnavailableError } from './client.js';
 import { startContainerCommand } from './command.js';
 import { ContainerMeter } from './container-meter.js';
-import { ContainerOutput } from './container-output.js';
 import { ContainerSetup } from './container-setup.js';
 import type { AttemptContext } from './context.js';
-import { toErrorOutcome } from './error-outcome.js';
-import { SIGKILL_EXIT_CODE, toExitOutcome } from './exit-outcome.js';
+import { toErrorOutcome } from './exits/error-outcome.js';
+import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.js';
+import { countMachineOomKills } from './exits/oom-kills.js';
+import { withMark } from './exits/stop-marks.js';
 import {
   findDigest,
   findHealthCheck,
   listExposedPorts,
   listImageVolumes,
   pinImage,
-} from './image.js';
-import { countMachineOomKills } from './oom-kills.js';
+} from './images/image.js';
+import { ContainerOutput } from './logs/output.js';
 import { checkCreated } from './preflight.js';
 import { RestartWatch } from './restart-watch.js';
 import { openResultsFile } from './results-archive.js';
-import { withMark } from './stop-marks.js';
 
 /** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;

@@ -39,7 +39,7 @@ import type {
 } from './api-types.js';
 import { runCheckCommand } from './check-command.js';
 import type { RegistryLogin } from './docker-config.js';
-import { type EngineClaim, findUnreportedExit } from './unreported-exit.js';
+import { type EngineClaim, findUnreportedExit } from './exits/unreported-exit.js';
 
 /** The engine rejected a call, with this HTTP status and message. */
 export class DockerApiError extends Error {
@@ -402,8 +402,8 @@ export class DockerClient {
   // Output.
 
   /**
-   * Streams the container's output until it exits (log-frames.ts). The caller must keep reading the
-   * stream, or the container will block.
+   * Streams the container's output until it exits (logs/frames.ts). The caller must keep reading
+   * the stream, or the container will block.
    */
   attach(id: string, signal: AbortSignal): Promise<Readable> {
     return this.#openOutput('POST', `/containers/${id}/attach`, { stream: true }, signal);

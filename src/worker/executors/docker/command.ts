@@ -14,7 +14,7 @@ import { randomString, systemRandom } from '../../../shared/random.js';
 import { readScript } from '../../shared/assets.js';
 import type { CommandOutput, RunningCommand } from '../command.js';
 import type { DockerClient } from './client.js';
-import { type OutputFrame, readFrames } from './log-frames.js';
+import { type OutputFrame, readFrames } from './logs/frames.js';
 import { RestartWatch } from './restart-watch.js';
 
 const EXIT_POLL_MS = 50;

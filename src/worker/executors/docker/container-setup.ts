@@ -12,9 +12,9 @@
  */
 
 import type { FileHandle } from 'node:fs/promises';
-import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
 import { listTmpfsTargets } from '../../../model/options/engine.js';
 import { hasPermissions } from '../../../model/service.js';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { pause } from '../../../shared/clock.js';
 import { jitter, systemRandom } from '../../../shared/random.js';
@@ -22,10 +22,11 @@ import { getWritableMounts, type WriteAccess } from '../../resources/directories
 import type { ExecutorHooks } from '../executor.js';
 import { writeResults } from '../results.js';
 import { DockerApiError } from './client.js';
-import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import type { AttemptContext } from './context.js';
 import { buildCreateRequest } from './create-request.js';
-import { NETWORK_NOT_FOUND } from './error-outcome.js';
+import { NETWORK_NOT_FOUND } from './exits/error-outcome.js';
+import { pullImage } from './images/pull.js';
+import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './logs/output.js';
 import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
 import { prepareMounts } from './mounts/image-mounts.js';
 import type { LateMounts } from './mounts/late-mounts.js';
@@ -40,7 +41,6 @@ import { describeWriteConflict, identifyMounts, WRITES_LABEL } from './mounts/wr
 import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
 import { ADDRESS_LABEL } from './networks/service-addresses.js';
 import { applyPolicy } from './policy.js';
-import { pullImage } from './pull.js';
 import { putFiles, putJobFiles } from './results-archive.js';
 
 /** How often a waiting attempt checks whether another container still writes to its mounts. */

@@ -1,4 +1,4 @@
-import type { Mount } from '../../../model/model.js';
+import type { Mount } from '../../../model/task.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type {
@@ -9,11 +9,11 @@ import type {
 } from '../../resources/attempt-resources.js';
 import type { Watchdog } from '../watchdog.js';
 import type { DockerClient } from './client.js';
+import type { ExitWatch } from './exits/process-exit.js';
+import type { StopMark } from './exits/stop-marks.js';
+import type { PulledImages } from './images/cleanup.js';
 import type { NetworkMembership } from './networks/networks.js';
 import type { ContainerPolicy } from './policy.js';
-import type { ExitWatch } from './process-exit.js';
-import type { PulledImages } from './pulled-images.js';
-import type { StopMark } from './stop-marks.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {

@@ -1,7 +1,7 @@
 /** Translates an attempt into the request with which Docker or Podman creates its container. */
 import { cpus } from 'node:os';
 import { toLocalName } from '../../../model/application.js';
-import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { WriteAccess } from '../../resources/directories.js';

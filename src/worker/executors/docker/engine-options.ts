@@ -1,8 +1,9 @@
 /**
  * Translates model/options/engine.ts into the `HostConfig` of Docker's API, which Podman has too.
  */
-import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
+
 import { splitEntry } from '../../../model/options/engine.js';
+import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/task.js';
 import { type LateMounts, toLateTarget } from './mounts/late-mounts.js';
 
 /**

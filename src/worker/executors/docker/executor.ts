@@ -11,14 +11,15 @@
  * If the worker is killed and does not return, a separate process, the reaper, removes its
  * containers (reaper.ts). Only adoptable instances of services are left running.
  */
-import { joinsNetwork } from '../../../model/addresses.js';
+
 import { toLocalName } from '../../../model/application.js';
-import type { ContainerRun } from '../../../model/model.js';
-import { MEMORY_LIMIT_ADVICE } from '../../../model/node-usage.js';
+import { MEMORY_LIMIT_ADVICE } from '../../../model/nodes/usage.js';
 import { isAdoptable } from '../../../model/service.js';
+import { joinsNetwork } from '../../../model/services/addresses.js';
+import type { ContainerRun } from '../../../model/task.js';
 import type { MonotonicTime } from '../../../model/time.js';
+import type { ClusterRef } from '../../../protocol/cluster-timeline.js';
 import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.js';
-import type { ClusterRef } from '../../../protocol/timeline.js';
 import { type Clock, sleep, type Timer, waitAtMost } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import {
@@ -51,15 +52,15 @@ import { ContainerAttempt } from './attempt.js';
 import { DockerClient, DockerUnavailableError, limitsMemory } from './client.js';
 import type { AttemptContext } from './context.js';
 import { DEFAULT_STOP_SECONDS } from './create-request.js';
+import { ExitWatch } from './exits/process-exit.js';
+import { renameKeepingMark, type StopMark } from './exits/stop-marks.js';
+import { PulledImages } from './images/cleanup.js';
 import { InstanceHint } from './instance-hint.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
 import { type ContainerPolicy, PolicyError } from './policy.js';
-import { ExitWatch } from './process-exit.js';
-import { PulledImages } from './pulled-images.js';
 import { ContainerReaper } from './reaper.js';
-import { renameKeepingMark, type StopMark } from './stop-marks.js';
 
 export interface ContainerExecutorOptions {
   /** The engine's unix socket. */

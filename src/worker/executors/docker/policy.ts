@@ -5,7 +5,6 @@
  */
 import { access, readlink, realpath } from 'node:fs/promises';
 import { join, relative, resolve, sep } from 'node:path';
-import type { ContainerRun } from '../../../model/model.js';
 import {
   findMissingGrantFlags,
   listDeviceSources,
@@ -13,6 +12,7 @@ import {
 } from '../../../model/options/engine.js';
 import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
 import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
+import type { ContainerRun } from '../../../model/task.js';
 
 /**
  * What the containers of tasks may use on this machine.

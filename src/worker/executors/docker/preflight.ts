@@ -3,13 +3,13 @@
  * container, it creates the container without starting it, and looks inside.
  */
 import { posix } from 'node:path';
-import type { ContainerRun } from '../../../model/model.js';
-import { isInVolume } from '../../../model/parameters.js';
 import type { PreflightOptions } from '../../../model/service.js';
+import type { ContainerRun } from '../../../model/task.js';
+import { isInVolume } from '../../../model/workflow-parameters.js';
 import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
 import type { DockerClient } from './client.js';
-import { findStartProblem, readEntry } from './executables.js';
-import { findDigest } from './image.js';
+import { findStartProblem, readEntry } from './images/executables.js';
+import { findDigest } from './images/image.js';
 import { findUser } from './results-archive.js';
 
 /** Modes such as `host` and `container:NAME` do not name a network that could be missing. */

@@ -10,7 +10,7 @@
  * A stop sends the stop signal, and SIGKILL after the grace period. If a process survives even
  * that, the attempt finishes anyway, and `leftover` says when the process is gone.
  */
-import type { ProgramOptions } from '../../../model/model.js';
+import type { ProgramOptions } from '../../../model/task.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';

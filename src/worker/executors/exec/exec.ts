@@ -10,8 +10,8 @@
  */
 import { closeSync, fchmodSync, openSync } from 'node:fs';
 import { join } from 'node:path';
-import type { ExecRun } from '../../../model/model.js';
-import { PROGRAM_OPTIONS } from '../../../model/model.js';
+import type { ExecRun } from '../../../model/task.js';
+import { PROGRAM_OPTIONS } from '../../../model/task.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';

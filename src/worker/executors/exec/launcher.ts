@@ -2,7 +2,7 @@
  * The contract of a *launcher*, which starts a task's program and keeps track of all processes that
  * the program starts. supervisor.ts and process-group.ts implement it.
  */
-import type { ProgramOptions } from '../../../model/model.js';
+import type { ProgramOptions } from '../../../model/task.js';
 import type { ExecUser } from './exec-user.js';
 
 /** How to start the program of an attempt. */

@@ -1,5 +1,5 @@
-import type { ExecRun } from '../../../model/model.js';
-import { isInVolume } from '../../../model/parameters.js';
+import type { ExecRun } from '../../../model/task.js';
+import { isInVolume } from '../../../model/workflow-parameters.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { createOutcome, failure, type RunningAttempt } from '../executor.js';
 

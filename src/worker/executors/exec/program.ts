@@ -1,8 +1,8 @@
 /** Works out the arguments, environment and directory with which a task's program is started. */
 import { userInfo } from 'node:os';
 import { isAbsolute } from 'node:path';
-import type { ExecRun, ProgramOptions } from '../../../model/model.js';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
+import type { ExecRun, ProgramOptions } from '../../../model/task.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
   type AttemptResources,

@@ -1,4 +1,4 @@
-import type { AttemptResult } from '../../../model/model.js';
+import type { AttemptResult } from '../../../model/task.js';
 import { MAX_MESSAGE_CHARS } from '../describe-thrown.js';
 import type { Program, StartFailure } from './launcher.js';
 

@@ -19,10 +19,10 @@
  *    go on, until it returns or is stopped for another reason.
  */
 import { checkOptions } from '../../../client/check-options.js';
-import { STOPPED_IN_BATCH } from '../../../model/attempts.js';
-import { formatErrorChain } from '../../../model/error-text.js';
-import { NO_HEADERS } from '../../../model/model.js';
 import { EMPTY_MAP } from '../../../model/options/types.js';
+import { NO_HEADERS } from '../../../model/task.js';
+import { STOPPED_IN_BATCH } from '../../../model/tasks/attempts.js';
+import { formatErrorChain } from '../../../model/tasks/error-text.js';
 import {
   type AnySchema,
   type ErrorClass,
@@ -64,8 +64,8 @@ import {
   stoppedOutcome,
   withOutput,
 } from '../executor.js';
-import { SecretMask } from '../mask.js';
 import { collectResults, requireKept, streamResults } from '../results.js';
+import { SecretMask } from '../secret-mask.js';
 import { abortAndWatch, peekReason } from './abort.js';
 import { type BatchSettings, getBatchSize } from './batches/batched.js';
 import { Batcher } from './batches/batcher.js';
@@ -94,15 +94,15 @@ import {
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { followsBackoff } from './steps/limiter-waits.js';
-import { Pacer } from './steps/pacer.js';
 import {
   captureInput,
   type ParsedInput,
   type ResumedInput,
   resumeInput,
 } from './steps/parsed-input.js';
+import { Pacer } from './steps/replay-pace.js';
 import { Steps } from './steps/steps.js';
-import { isSuspension } from './steps/unanswered.js';
+import { isSuspension } from './steps/unsettled-calls.js';
 
 /**
  * Defines the handlers of a worker, by name. Each handler is a function, or an object

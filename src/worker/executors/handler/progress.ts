@@ -1,9 +1,9 @@
-import { findNonJson } from '../../../client/check-input.js';
-import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/model.js';
+import { findNonJson } from '../../../client/tasks/check-input.js';
+import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/task.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import { codedError } from '../errors.js';
 import type { ExecutorHooks } from '../executor.js';
-import { SecretMask } from '../mask.js';
+import { SecretMask } from '../secret-mask.js';
 
 const MAX_MESSAGE_CHARS = 1024;
 

@@ -1,7 +1,7 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
 import { types } from 'node:util';
-import { MAX_JSON_DEPTH } from '../../../model/model.js';
-import { compressedBytes } from '../../../model/payload-size.js';
+import { MAX_JSON_DEPTH } from '../../../model/task.js';
+import { compressedBytes } from '../../../model/tasks/payload-size.js';
 import { encodeValue, isBytes, nestsDeeper } from '../../../shared/payload.js';
 import {
   codedFailure,

@@ -4,7 +4,7 @@
  * and `ThreadAttempt` is one attempt in a thread.
  */
 import type { Worker as Thread } from 'node:worker_threads';
-import type { ErrorReport } from '../../../model/error-text.js';
+import type { ErrorReport } from '../../../model/tasks/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import { defer } from '../../../shared/deferred.js';

@@ -5,10 +5,10 @@
  * and that nothing has changed.
  */
 
-import { MAX_TOKENS } from '../../../../src/model/access.js';
+import { MAX_TOKENS } from '../../../../src/model/access/credentials.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId } from '../../../../src/model/ids.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { register } from '../../../unit/cluster/helpers.js';

@@ -3,9 +3,9 @@
 import type { Command, ManifestPart } from '../../../../src/model/command.js';
 import { getLatest } from '../../../../src/model/deployment.js';
 import { scheduleId, type TaskId } from '../../../../src/model/ids.js';
-import { must } from '../../../../src/model/invariant.js';
 import { type InstanceTemplate, MAX_SERVICES } from '../../../../src/model/service.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
+import { must } from '../../../../src/model/util/invariant.js';
 import { NO_CHANGE } from '../../../../src/scheduler/services/reconcile.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';

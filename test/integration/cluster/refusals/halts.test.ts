@@ -10,7 +10,7 @@
  * task `a` the child `w:0`.
  */
 
-import { selectPurge } from '../../../../src/cluster/queries/retention.js';
+import { selectPurge } from '../../../../src/cluster/queries/tasks/retention.js';
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';

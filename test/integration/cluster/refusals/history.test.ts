@@ -11,6 +11,7 @@
  */
 
 import type { Command, ReportItem, SignalRefusal } from '../../../../src/model/command.js';
+import { epoch, taskId } from '../../../../src/model/ids.js';
 import {
   MAX_ENTRIES,
   MAX_EXPANDED_BYTES,
@@ -18,9 +19,8 @@ import {
   MAX_STEPS,
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
-} from '../../../../src/model/history.js';
-import { epoch, taskId } from '../../../../src/model/ids.js';
-import type { SerializedValue } from '../../../../src/model/payload.js';
+} from '../../../../src/model/steps/history.js';
+import type { SerializedValue } from '../../../../src/model/tasks/payload.js';
 import t from '../../../exact-tap.js';
 import { item, submit } from '../../../unit/cluster/helpers.js';
 import {

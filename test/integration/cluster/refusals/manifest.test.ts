@@ -10,9 +10,9 @@
  * the leader's command for the next step of a rollout.
  */
 
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
 import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/tasks/attempts.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
 import t from '../../../exact-tap.js';
 import {
   MOUNTS_V,

@@ -10,9 +10,9 @@
  */
 
 import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
-import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/attempts.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId, session } from '../../../../src/model/ids.js';
+import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/tasks/attempts.js';
 import t from '../../../exact-tap.js';
 import { item, register, submit } from '../../../unit/cluster/helpers.js';
 import { N, putToken, Story, stale, verdict } from '../../../unit/cluster/refusals/story.js';

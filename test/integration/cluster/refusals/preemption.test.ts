@@ -7,8 +7,8 @@
  */
 
 import type { Command, ReportItem } from '../../../../src/model/command.js';
-import { MAX_HISTORY_BYTES } from '../../../../src/model/history.js';
 import { epoch, nodeId, taskId } from '../../../../src/model/ids.js';
+import { MAX_HISTORY_BYTES } from '../../../../src/model/steps/history.js';
 import t from '../../../exact-tap.js';
 import { item, submit } from '../../../unit/cluster/helpers.js';
 import {

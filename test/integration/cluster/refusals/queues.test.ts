@@ -7,7 +7,7 @@
  * describes a task.
  */
 
-import { MAX_PAUSES } from '../../../../src/cluster/commands/pause.js';
+import { MAX_PAUSES } from '../../../../src/cluster/commands/queues/pause.js';
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.js';
 import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../../src/model/queue.js';

@@ -14,8 +14,8 @@
 
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
-import { RECORD_LOST } from '../../../../src/model/model.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import { RECORD_LOST } from '../../../../src/model/task.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
 import { RETRY_GRACE_MS } from '../../../../src/model/workflow.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';

@@ -7,7 +7,7 @@
  */
 
 import type { Command } from '../../../../src/model/command.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import {

@@ -8,8 +8,8 @@
  * task `a` the child `w:0`.
  */
 
-import type { Payload } from '../../../../src/model/payload.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import type { Payload } from '../../../../src/model/tasks/payload.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
 import t from '../../../exact-tap.js';
 import { handler, submit } from '../../../unit/cluster/helpers.js';
 import {

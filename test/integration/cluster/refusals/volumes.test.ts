@@ -8,9 +8,9 @@
  */
 
 import type { Command } from '../../../../src/model/command.js';
-import { RELEASE_MARK } from '../../../../src/model/features.js';
 import { epoch, nodeId } from '../../../../src/model/ids.js';
 import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
+import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { register, submit } from '../../../unit/cluster/helpers.js';

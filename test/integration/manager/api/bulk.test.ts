@@ -9,7 +9,10 @@
 
 import { findTask } from '../../../../src/cluster/queries/views.js';
 import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.js';
-import { BulkChanges, type OpenChange } from '../../../../src/manager/leadership/bulk-changes.js';
+import {
+  BulkChanges,
+  type OpenChange,
+} from '../../../../src/manager/leadership/tasks/bulk-changes.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { BulkProgress, TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
 import t from '../../../exact-tap.js';

@@ -11,7 +11,7 @@ import type { FastifyReply } from 'fastify';
 import { QuorateClient } from '../../../../src/client/index.js';
 import { payloadKey } from '../../../../src/cluster/codec/records.js';
 import { Replies } from '../../../../src/manager/api/http/replies.js';
-import type { EncodedPayload } from '../../../../src/model/payload.js';
+import type { EncodedPayload } from '../../../../src/model/tasks/payload.js';
 import type { SubmitResult, TaskView } from '../../../../src/protocol/schemas/tasks.js';
 import type { UnaryTransport } from '../../../../src/protocol/transport.js';
 import { sleep } from '../../../../src/shared/clock.js';

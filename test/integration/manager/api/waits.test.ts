@@ -15,7 +15,7 @@ import {
   MAX_WAIT_SETS,
   MAX_WAITS,
   type WaitSets,
-} from '../../../../src/manager/leadership/wait-sets.js';
+} from '../../../../src/manager/leadership/tasks/wait-sets.js';
 import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
 import { taskId } from '../../../../src/model/ids.js';
 import {

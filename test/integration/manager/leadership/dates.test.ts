@@ -9,12 +9,12 @@
  */
 
 import { serverId } from '../../../../raft/ids.js';
-import { specFromRequest } from '../../../../src/cluster/commands/spec.js';
+import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.js';
 import { taskWithDates } from '../../../../src/cluster/queries/dates.js';
 import { taskView } from '../../../../src/cluster/queries/views.js';
 import { WallClocks } from '../../../../src/manager/leadership/wall-clocks.js';
 import { createMetrics } from '../../../../src/manager/metrics/create-metrics.js';
-import { withLinks } from '../../../../src/manager/specs/links.js';
+import { withLinks } from '../../../../src/manager/tasks/dependencies.js';
 import { createWriteHistogram } from '../../../../src/manager/timed-storage.js';
 import { downtimeSince, toClusterTime, toWallTime } from '../../../../src/model/dates.js';
 import { taskId } from '../../../../src/model/ids.js';

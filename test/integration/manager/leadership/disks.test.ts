@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { serverId } from '../../../../raft/ids.js';
 import { DueSchedules } from '../../../../src/manager/leadership/controllers/schedules.js';
-import { Machines } from '../../../../src/manager/leadership/machines.js';
+import { Machines } from '../../../../src/manager/leadership/manager-reports.js';
 import { probeVoters, Readiness } from '../../../../src/manager/replica/readiness.js';
 import {
   getDiskLevel,

@@ -8,8 +8,8 @@
 import { HandoffCache } from '../../../../src/manager/leadership/handoff-cache.js';
 import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.js';
 import { Leadership } from '../../../../src/manager/leadership/leadership.js';
-import { Machines } from '../../../../src/manager/leadership/machines.js';
-import { QueueRecorder } from '../../../../src/manager/shared/queue-recorder.js';
+import { Machines } from '../../../../src/manager/leadership/manager-reports.js';
+import { QueueRecorder } from '../../../../src/manager/shared/queues/recorder.js';
 import type { Command } from '../../../../src/model/command.js';
 import { VERSIONS } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';

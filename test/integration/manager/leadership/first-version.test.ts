@@ -1,5 +1,5 @@
 import { logIndex, plus } from '../../../../raft/ids.js';
-import { chooseFirstVersion } from '../../../../src/cluster/commands/versions.js';
+import { chooseFirstVersion } from '../../../../src/cluster/commands/cluster-version.js';
 import { readBatch } from '../../../../src/manager/replica/apply-entry.js';
 import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import { systemClock } from '../../../../src/shared/clock.js';

@@ -8,7 +8,7 @@
  * that a leader passes on to its successor, which hands them to `begin`.
  */
 
-import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/liveness.js';
+import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/nodes/liveness.js';
 import { type NodeId, nodeId, session } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 

@@ -3,7 +3,7 @@
  * one run per instant.
  */
 
-import { nextRun } from '../../../../src/manager/cron/next-run.js';
+import { nextRun } from '../../../../src/manager/schedules/cron.js';
 import t from '../../../exact-tap.js';
 
 const HOUR = 3_600_000;

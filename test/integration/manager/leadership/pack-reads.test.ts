@@ -8,7 +8,7 @@ import { plainConfiguration } from '../../../../raft/membership.js';
 import { findTask } from '../../../../src/cluster/queries/views.js';
 import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
 import { taskId } from '../../../../src/model/ids.js';
-import type { Task } from '../../../../src/model/model.js';
+import type { Task } from '../../../../src/model/task.js';
 import t from '../../../exact-tap.js';
 import { succeeded, VirtualCluster } from '../../../unit/manager/helpers.js';
 

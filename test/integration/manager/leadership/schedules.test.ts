@@ -6,9 +6,9 @@
  * stays pending until the test cancels it.
  */
 
-import { nextRun } from '../../../../src/manager/cron/next-run.js';
-import { getDueOccurrences, nextOccurrence } from '../../../../src/manager/cron/trigger.js';
 import { DueSchedules } from '../../../../src/manager/leadership/controllers/schedules.js';
+import { nextRun } from '../../../../src/manager/schedules/cron.js';
+import { getDueOccurrences, nextOccurrence } from '../../../../src/manager/schedules/trigger.js';
 import { isFailing, type Schedule } from '../../../../src/model/schedule.js';
 import type { ScheduleBody, ScheduleView } from '../../../../src/protocol/schemas/schedules.js';
 import { silentLogger } from '../../../../src/shared/logger.js';

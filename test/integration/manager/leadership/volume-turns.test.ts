@@ -6,7 +6,7 @@
  */
 
 import { nodeId } from '../../../../src/model/ids.js';
-import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-turns.js';
+import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-rotation.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../../unit/cluster/helpers.js';
 

@@ -6,7 +6,7 @@
  * message to the worker, and `received` confirms one.
  */
 
-import type { Watch } from '../../../../src/manager/leadership/watch.js';
+import type { Watch } from '../../../../src/manager/leadership/assignments/watch.js';
 import { nodeId, session as toSession } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';

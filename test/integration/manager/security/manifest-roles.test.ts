@@ -2,8 +2,8 @@
  * A file must not let a role do what the direct call with the same effect would refuse. Each field
  * of a manifest has a case here, and a new field without a case does not compile.
  */
-import { ROLES, type Role } from '../../../../src/model/access.js';
-import { allows } from '../../../../src/model/permissions.js';
+import { ROLES, type Role } from '../../../../src/model/access/credentials.js';
+import { allows } from '../../../../src/model/access/permissions.js';
 import type { VolumeDefinition } from '../../../../src/protocol/backups/volume-schemas.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';
 import type { Manifest } from '../../../../src/protocol/schemas/services.js';

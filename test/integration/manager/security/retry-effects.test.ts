@@ -3,8 +3,8 @@
  * state alone. The team has the queue `work`. retry-rights.test.ts has real tokens and workers.
  */
 import type { CommandOf } from '../../../../src/model/command.js';
-import { MAX_WRITE_ENTRIES } from '../../../../src/model/history.js';
-import type { FullSpec, WorkflowSpec } from '../../../../src/model/model.js';
+import { MAX_WRITE_ENTRIES } from '../../../../src/model/steps/history.js';
+import type { FullSpec, WorkflowSpec } from '../../../../src/model/task.js';
 import t from '../../../exact-tap.js';
 import {
   add,

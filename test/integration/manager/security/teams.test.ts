@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import { QuorateClient } from '../../../../src/client/index.js';
 import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
-import type { Role } from '../../../../src/model/access.js';
-import { findDenial } from '../../../../src/model/permissions.js';
+import type { Role } from '../../../../src/model/access/credentials.js';
+import { findDenial } from '../../../../src/model/access/permissions.js';
 import {
   type JsonRoute,
   mayCall,

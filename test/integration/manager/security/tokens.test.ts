@@ -4,13 +4,13 @@
  * A *scoped* token is limited to some queues. route-roles.ts lists by hand who may call each route.
  */
 import fastify from 'fastify';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
 import { admitRequests } from '../../../../src/manager/api/http/admission.js';
-import { readConsoleKey } from '../../../../src/manager/keys/console.js';
+import { readConsoleKey } from '../../../../src/manager/keys/console-key.js';
 import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
-import { ROLES, type Role } from '../../../../src/model/access.js';
-import type { RequiredRole } from '../../../../src/model/permissions.js';
+import { ROLES, type Role } from '../../../../src/model/access/credentials.js';
+import type { RequiredRole } from '../../../../src/model/access/permissions.js';
 import type { Problem } from '../../../../src/protocol/errors.js';
 import type { Route } from '../../../../src/protocol/routes/route.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';

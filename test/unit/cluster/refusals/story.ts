@@ -1,8 +1,8 @@
 /** What the tests of refusals share. test/refusals/README.md describes the check of their coverage. */
 import assert from 'node:assert/strict';
-import { toTemplate } from '../../../../src/cluster/commands/links.js';
+import { toTemplate } from '../../../../src/cluster/commands/workflows/check-submit.js';
 import { stateBytes } from '../../../../src/cluster/state/usage.js';
-import type { Token } from '../../../../src/model/access.js';
+import type { Token } from '../../../../src/model/access/credentials.js';
 import type {
   Command,
   CommandOf,
@@ -10,16 +10,7 @@ import type {
   ReportItem,
   ReportVerdict,
 } from '../../../../src/model/command.js';
-import { RELEASE_MARK } from '../../../../src/model/features.js';
-import type { EntryWrite } from '../../../../src/model/history.js';
 import { nodeId, scheduleId, type TaskId, taskId } from '../../../../src/model/ids.js';
-import {
-  type FullSpec,
-  type TaskLinks,
-  type TaskTemplate,
-  WORKFLOW_RUN,
-  type WorkflowSpec,
-} from '../../../../src/model/model.js';
 import type { ScheduleSpec } from '../../../../src/model/schedule.js';
 import {
   DEFAULT_UPDATE,
@@ -27,7 +18,16 @@ import {
   type Service,
   type ServiceSettings,
 } from '../../../../src/model/service.js';
-import { withOptions } from '../../../../src/model/spec.js';
+import type { EntryWrite } from '../../../../src/model/steps/history.js';
+import {
+  type FullSpec,
+  type TaskLinks,
+  type TaskTemplate,
+  WORKFLOW_RUN,
+  type WorkflowSpec,
+} from '../../../../src/model/task.js';
+import { withOptions } from '../../../../src/model/tasks/spec.js';
+import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
 import { fromTemplate } from '../../../../src/model/workflow.js';
 import { findMismatches } from '../../../pattern.js';
 import { recordRefusal } from '../../../refusals/probes.js';

@@ -3,7 +3,7 @@
 import { findTask } from '../../../../src/cluster/queries/views.js';
 import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.js';
 import { nodeId, session, taskId } from '../../../../src/model/ids.js';
-import { must } from '../../../../src/model/invariant.js';
+import { must } from '../../../../src/model/util/invariant.js';
 import t from '../../../exact-tap.js';
 import { item } from '../../cluster/helpers.js';
 import { children, type Entry, FINAL, times } from '../../cluster/refusals/story.js';

@@ -5,9 +5,9 @@
  */
 import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
-import { readConsoleKey } from '../../../../src/manager/keys/console.js';
-import { MAX_LOGINS_PER_TOKEN } from '../../../../src/model/access.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
+import { readConsoleKey } from '../../../../src/manager/keys/console-key.js';
+import { MAX_LOGINS_PER_TOKEN } from '../../../../src/model/access/credentials.js';
 import t from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';
 import { isProblem, sendRequest, serve } from '../http-helpers.js';

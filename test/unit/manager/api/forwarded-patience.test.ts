@@ -1,6 +1,6 @@
 /** An overloaded leader treats the callers of a follower as it would treat its own callers. */
 import { Client } from 'undici';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import type { CallContext } from '../../../../src/manager/api/api.js';
 import { MAX_DELAY_MS } from '../../../../src/manager/overload/work-lane.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';

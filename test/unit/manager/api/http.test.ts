@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import { MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.js';
 import { HostCheck } from '../../../../src/manager/api/http/host-check.js';
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';

@@ -1,14 +1,14 @@
 /**
- * A list decodes only the finished tasks that may match (src/cluster/queries/finished-search.ts).
- * These tests check that the shortcuts lose no task, that they save work, and that they tell a
- * limited token nothing about other teams.
+ * A list decodes only the finished tasks that may match
+ * (src/cluster/queries/tasks/finished-search.ts). These tests check that the shortcuts lose no
+ * task, that they save work, and that they tell a limited token nothing about other teams.
  */
 
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import fc from 'fast-check';
 import { packMayMatch } from '../../../../src/cluster/queries/events.js';
-import { FinishedSearch } from '../../../../src/cluster/queries/finished-search.js';
+import { FinishedSearch } from '../../../../src/cluster/queries/tasks/finished-search.js';
 import {
   ANY_TASK,
   compactJson,
@@ -16,16 +16,16 @@ import {
   getTaskTime,
   matches,
   type TaskQuery,
-} from '../../../../src/cluster/queries/pages.js';
+} from '../../../../src/cluster/queries/tasks/list.js';
 import { findTask } from '../../../../src/cluster/queries/views.js';
-import { closePack } from '../../../../src/cluster/state/finished.js';
-import { FinishedPack } from '../../../../src/cluster/state/finished-pack.js';
-import { createListSource, readTaskPage } from '../../../../src/manager/api/handlers/list-tasks.js';
-import { formatErrorChain } from '../../../../src/model/error-text.js';
+import { closePack } from '../../../../src/cluster/state/tasks/finished.js';
+import { FinishedPack } from '../../../../src/cluster/state/tasks/finished-pack.js';
+import { createListSource, readTaskPage } from '../../../../src/manager/api/handlers/tasks/list.js';
+import { EVERYTHING } from '../../../../src/model/access/scope.js';
 import { taskId } from '../../../../src/model/ids.js';
-import type { FullTask } from '../../../../src/model/model.js';
 import { queueOf } from '../../../../src/model/queue.js';
-import { EVERYTHING } from '../../../../src/model/scope.js';
+import type { FullTask } from '../../../../src/model/task.js';
+import { formatErrorChain } from '../../../../src/model/tasks/error-text.js';
 import { decodeValue, payloadContains } from '../../../../src/shared/payload.js';
 import t, { type Test } from '../../../exact-tap.js';
 import { isQuick } from '../../../slow.js';

@@ -4,17 +4,17 @@
  * Finished tasks are stored in *packs*. A summary of each pack, its *head*, stays in memory.
  */
 
-import { ANY_TASK, getTaskTime } from '../../../../src/cluster/queries/pages.js';
+import { ANY_TASK, getTaskTime } from '../../../../src/cluster/queries/tasks/list.js';
 import { findTask } from '../../../../src/cluster/queries/views.js';
-import { readPack } from '../../../../src/cluster/state/finished.js';
+import { readPack } from '../../../../src/cluster/state/tasks/finished.js';
 import {
   type ListSource,
   readTaskPage,
   type TaskPageOptions,
-} from '../../../../src/manager/api/handlers/list-tasks.js';
+} from '../../../../src/manager/api/handlers/tasks/list.js';
 import { getInputParser } from '../../../../src/manager/api/http/input.js';
-import type { FullTask } from '../../../../src/model/model.js';
-import { EVERYTHING } from '../../../../src/model/scope.js';
+import { EVERYTHING } from '../../../../src/model/access/scope.js';
+import type { FullTask } from '../../../../src/model/task.js';
 import type { ResponseOf } from '../../../../src/protocol/http.js';
 import type { TaskView } from '../../../../src/protocol/schemas/tasks.js';
 import t from '../../../exact-tap.js';

@@ -1,6 +1,6 @@
 /** Calls within a process pass the same checks as those over HTTP. */
 
-import { LocalTransport } from '../../../../src/client/local-transport.js';
+import { LocalTransport } from '../../../../src/client/transport/local.js';
 import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
 import type { CallContext } from '../../../../src/manager/api/api.js';
 import { BodyBudget, MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.js';

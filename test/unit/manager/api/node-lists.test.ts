@@ -1,15 +1,15 @@
 /** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
 
+import { listTrouble } from '../../../../src/manager/alerts/failing-nodes.js';
 import { computeScheduleAlerts } from '../../../../src/manager/alerts/schedules.js';
-import { listTrouble } from '../../../../src/manager/alerts/trouble.js';
 import {
   formatNodePosition,
   selectNodes,
-} from '../../../../src/manager/api/handlers/list-nodes.js';
-import { NodeFailures } from '../../../../src/manager/leadership/node-failures.js';
+} from '../../../../src/manager/api/handlers/nodes/list.js';
+import { NodeFailures } from '../../../../src/manager/leadership/nodes/failures.js';
+import { toScope } from '../../../../src/model/access/scope.js';
 import { nodeId, type TaskId } from '../../../../src/model/ids.js';
-import { NODE_ORDERS } from '../../../../src/model/node-order.js';
-import { toScope } from '../../../../src/model/scope.js';
+import { NODE_ORDERS } from '../../../../src/model/nodes/sort-order.js';
 import { createTestCluster } from '../../../../src/testing/index.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';

@@ -9,20 +9,19 @@
 import { Command } from 'commander';
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { formatTaskDetail } from '../../../../src/cli/lib/describe.js';
 import {
   addFlags,
   type Flag,
   listFlags,
   parseFlags,
-} from '../../../../src/cli/lib/option-flags.js';
-import { addTaskOptions, buildTaskRequest } from '../../../../src/cli/lib/task-flags.js';
-import { findGatedOption } from '../../../../src/cluster/commands/versions.js';
+} from '../../../../src/cli/lib/flags/from-options.js';
+import { addTaskOptions, buildTaskRequest } from '../../../../src/cli/lib/tasks/flags.js';
+import { formatTaskDetail } from '../../../../src/cli/lib/text/describe.js';
+import { findGatedOption } from '../../../../src/cluster/commands/cluster-version.js';
 import { findTask, toAssignment } from '../../../../src/cluster/queries/views.js';
 import { parseService, toDefinition } from '../../../../src/manager/services/definition.js';
-import { parseOptions, timeMs } from '../../../../src/manager/specs/task-options.js';
+import { parseOptions, timeMs } from '../../../../src/manager/tasks/options.js';
 import { taskId } from '../../../../src/model/ids.js';
-import type { FullTask } from '../../../../src/model/model.js';
 import {
   option,
   type Rows,
@@ -35,6 +34,7 @@ import { SCHEDULE_ROWS } from '../../../../src/model/options/schedule.js';
 import { SERVICE_ROWS } from '../../../../src/model/options/service.js';
 import { REQUEST_ROWS } from '../../../../src/model/options/task.js';
 import { duration, list, map, object } from '../../../../src/model/options/types.js';
+import type { FullTask } from '../../../../src/model/task.js';
 import { QueueOptionsSchema, QueueViewSchema } from '../../../../src/protocol/schemas/queues.js';
 import { ScheduleBodySchema } from '../../../../src/protocol/schemas/schedules.js';
 import {

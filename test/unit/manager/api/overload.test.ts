@@ -5,7 +5,7 @@
  * the worker still has, and the response says which to `keep`. A node's lease lasts 6 s.
  */
 
-import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/watch.js';
+import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/assignments/watch.js';
 import { nodeId, taskId, session as toSession } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster } from '../helpers.js';

@@ -9,7 +9,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { get } from 'node:http';
 import { brotliCompressSync, crc32 } from 'node:zlib';
 import { QuorateClient } from '../../../../src/client/index.js';
-import type { EncodedPayload, SerializedValue } from '../../../../src/model/payload.js';
+import type { EncodedPayload, SerializedValue } from '../../../../src/model/tasks/payload.js';
 import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.js';
 import { encodeValue } from '../../../../src/shared/payload.js';
 import { defineHandlers, Worker } from '../../../../src/worker/index.js';

@@ -7,7 +7,7 @@
 import { MAX_FRAME_BYTES } from '../../../../src/manager/peers/frames.js';
 import { MAX_ENTRY_BYTES } from '../../../../src/manager/replica/proposals.js';
 import { measureValue } from '../../../../src/manager/shared/value-size.js';
-import { MAX_TOKEN_BYTES, MAX_TOKENS } from '../../../../src/model/access.js';
+import { MAX_TOKEN_BYTES, MAX_TOKENS } from '../../../../src/model/access/credentials.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { JsonRoute } from '../../../../src/protocol/routes.js';
 import t from '../../../exact-tap.js';

@@ -1,7 +1,7 @@
 /** The stream of assignments over HTTP, from the real server with a fake handler. */
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import type { CallContext } from '../../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { WebSocket } from 'ws';
-import { MIN_OFFERS, SubmitTransport } from '../../../../src/client/submit-transport.js';
+import { MIN_OFFERS, SubmitTransport } from '../../../../src/client/transport/submit-socket.js';
 import type { Admission } from '../../../../src/manager/api/access/authorizer.js';
 import type { CallContext } from '../../../../src/manager/api/api.js';
 import type { HttpOptions } from '../../../../src/manager/api/http/server.js';

@@ -15,7 +15,7 @@
 import { EventEmitter } from 'node:events';
 import { setImmediate as nextIteration } from 'node:timers/promises';
 import { Client } from 'undici';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
 import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
 import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/skip-budget.js';

@@ -1,10 +1,10 @@
 /** Sends hostile input to a leader and two followers by every way in, and restarts them. */
 
-import { createTrust } from '../../../../src/client/trust.js';
+import { createTrust } from '../../../../src/client/access/trust.js';
 import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.js';
-import { RawNumber, stringifyJson } from '../../../../src/model/json-numbers.js';
+import { RawNumber, stringifyJson } from '../../../../src/model/util/json-numbers.js';
 import { type Contract, contracts } from '../../../../src/protocol/http.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';
 import { bearer } from '../../../../src/protocol/token.js';

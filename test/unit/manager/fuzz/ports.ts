@@ -4,7 +4,7 @@ import type { IncomingMessage } from 'node:http';
 import { Agent, type AgentOptions, request } from 'node:https';
 import { text } from 'node:stream/consumers';
 import { WebSocket } from 'ws';
-import { stringifyJson } from '../../../../src/model/json-numbers.js';
+import { stringifyJson } from '../../../../src/model/util/json-numbers.js';
 import type { Problem } from '../../../../src/protocol/errors.js';
 import { contracts } from '../../../../src/protocol/http.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';

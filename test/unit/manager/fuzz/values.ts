@@ -1,5 +1,5 @@
 /** Random requests: values that fit a schema, often at its limits, and damaged copies of them. */
-import { RawNumber } from '../../../../src/model/json-numbers.js';
+import { RawNumber } from '../../../../src/model/util/json-numbers.js';
 import { fraction, type Random } from '../../../../src/shared/random.js';
 
 /** No schema has a field of this name, and no map of a worker accepts it. */

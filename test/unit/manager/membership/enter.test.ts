@@ -1,7 +1,7 @@
 /** A manager with a blank disk must close its transport, however its wait for a cluster ends. */
 import { once } from 'node:events';
 import { createServer } from 'node:net';
-import { HttpTransport } from '../../../../src/client/transport.js';
+import { HttpTransport } from '../../../../src/client/transport/transport.js';
 import { formatToken, SECRET_LENGTH } from '../../../../src/protocol/token.js';
 import t from '../../../exact-tap.js';
 import { InProcessCluster } from '../in-process.js';

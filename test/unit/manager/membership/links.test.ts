@@ -1,6 +1,6 @@
 /** What the leader says and refuses while links between its followers are cut. Uses virtual time. */
 import { serverId } from '../../../../raft/ids.js';
-import { canHaveLeader } from '../../../../src/manager/members/links.js';
+import { canHaveLeader } from '../../../../src/manager/membership/connectivity.js';
 import { decodeMachineStatus } from '../../../../src/manager/peers/handoff.js';
 import t from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';

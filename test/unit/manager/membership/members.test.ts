@@ -19,9 +19,9 @@ import {
   type ManagerEntry,
   parseAddressBook,
   wasRemoved,
-} from '../../../../src/manager/members/address-book.js';
-import { Members } from '../../../../src/manager/members/members.js';
-import { reconcile } from '../../../../src/manager/members/reconcile.js';
+} from '../../../../src/manager/membership/address-book.js';
+import { Members } from '../../../../src/manager/membership/known-managers.js';
+import { reconcile } from '../../../../src/manager/membership/reconcile.js';
 import {
   checkOkToStop,
   createAddressBook,
@@ -33,9 +33,9 @@ import {
   type ProbedHealth,
   remove,
   setVotes,
-} from '../../../../src/manager/members/requests.js';
-import { Membership } from '../../../../src/manager/replica/membership.js';
-import { compareTimelines, parseTimeline } from '../../../../src/protocol/timeline.js';
+} from '../../../../src/manager/membership/requests.js';
+import { Membership } from '../../../../src/manager/replica/leader/membership.js';
+import { compareTimelines, parseTimeline } from '../../../../src/protocol/cluster-timeline.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
 import { memoryLogger } from '../process-helpers.js';

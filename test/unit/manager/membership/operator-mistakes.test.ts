@@ -12,7 +12,7 @@ import {
   ensureEmptyDirectory,
   retireDirectory,
 } from '../../../../src/manager/bootstrap/prepare.js';
-import { openStopped } from '../../../../src/manager/bootstrap/stopped.js';
+import { openStopped } from '../../../../src/manager/bootstrap/stopped-manager.js';
 import { readKeyring } from '../../../../src/manager/keys/keyring.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import t from '../../../exact-tap.js';

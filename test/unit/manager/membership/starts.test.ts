@@ -7,7 +7,6 @@
  */
 
 import { type ServerId, serverId } from '../../../../raft/ids.js';
-import { decodeBoots, encodeBoots } from '../../../../src/manager/peers/handshake.js';
 import {
   BootCounters,
   type BootRecord,
@@ -15,7 +14,8 @@ import {
   MAX_EARLIER_BOOTS,
   nextBoot,
   type SeenBoots,
-} from '../../../../src/manager/peers/starts.js';
+} from '../../../../src/manager/peers/copied-disks.js';
+import { decodeBoots, encodeBoots } from '../../../../src/manager/peers/handshake.js';
 import t from '../../../exact-tap.js';
 
 const PEER = serverId(3);

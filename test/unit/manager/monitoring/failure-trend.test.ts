@@ -6,8 +6,8 @@
  * `isFailing` takes the number of retrying tasks, the time, and a reader of the recent figures. An
  * incident counts once it has ten failures and has lasted 30 s.
  */
-import { FailureTrend } from '../../../../src/manager/shared/failure-trend.js';
-import type { Figures } from '../../../../src/manager/shared/queue-figures.js';
+import { FailureTrend } from '../../../../src/manager/shared/queues/failure-trend.js';
+import type { Figures } from '../../../../src/manager/shared/queues/figures.js';
 import t from '../../../exact-tap.js';
 
 const nearlyAllFail = () => ({ failedAttempts: 30, succeededAttempts: 1 }) as Figures;

@@ -1,9 +1,9 @@
 /** The metrics of a leader. Uses virtual time. */
 
 import { serverId } from '../../../../raft/ids.js';
-import { longestWaitSinceMs } from '../../../../src/cluster/state/walk.js';
+import { longestWaitSinceMs } from '../../../../src/cluster/state/queues/start-order.js';
 import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.js';
-import { ReplicationLag } from '../../../../src/manager/replica/lag.js';
+import { ReplicationLag } from '../../../../src/manager/replica/leader/follower-lag.js';
 import type { Histogram } from '../../../../src/metrics/histogram.js';
 import t from '../../../exact-tap.js';
 import { succeeded, VirtualCluster } from '../helpers.js';

@@ -4,9 +4,9 @@
  */
 
 import { computeNodeCrashAlerts } from '../../../../src/manager/alerts/nodes.js';
+import { EVERYTHING } from '../../../../src/model/access/scope.js';
 import { nodeId } from '../../../../src/model/ids.js';
-import { must } from '../../../../src/model/invariant.js';
-import { EVERYTHING } from '../../../../src/model/scope.js';
+import { must } from '../../../../src/model/util/invariant.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';
 import { VirtualCluster } from '../helpers.js';

@@ -8,8 +8,8 @@ import {
   computeUnschedulableAlerts,
 } from '../../../../src/manager/alerts/tasks.js';
 import { utilizationPercent } from '../../../../src/manager/api/handlers/overview.js';
+import { EVERYTHING } from '../../../../src/model/access/scope.js';
 import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
-import { EVERYTHING } from '../../../../src/model/scope.js';
 import t from '../../../exact-tap.js';
 import { plan } from '../../../plan.js';
 import { bare, register, submit } from '../../cluster/helpers.js';

@@ -6,8 +6,8 @@
  */
 
 import { computeWorkflowAlerts } from '../../../../src/manager/alerts/workflows.js';
+import { EVERYTHING } from '../../../../src/model/access/scope.js';
 import { taskId } from '../../../../src/model/ids.js';
-import { EVERYTHING } from '../../../../src/model/scope.js';
 import type { QueueOptions } from '../../../../src/protocol/schemas/queues.js';
 import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
 import t from '../../../exact-tap.js';

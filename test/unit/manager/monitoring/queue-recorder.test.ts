@@ -11,10 +11,10 @@ import {
   QUEUES_PER_INTERVAL,
   QueueRecorder,
   RANGES,
-} from '../../../../src/manager/shared/queue-recorder.js';
+} from '../../../../src/manager/shared/queues/recorder.js';
+import { toScope } from '../../../../src/model/access/scope.js';
 import type { ClockSegment } from '../../../../src/model/dates.js';
 import { MAX_QUEUES } from '../../../../src/model/queue.js';
-import { toScope } from '../../../../src/model/scope.js';
 import {
   THROUGHPUT_RANGES,
   type ThroughputRange,

@@ -17,7 +17,7 @@ import fc from 'fast-check';
 import { encodeMessage } from '../../../../raft/codec.js';
 import { logIndex, type ServerId, serverId, term } from '../../../../raft/ids.js';
 import type { Message } from '../../../../raft/message.js';
-import { Members } from '../../../../src/manager/members/members.js';
+import { Members } from '../../../../src/manager/membership/known-managers.js';
 import {
   encodeFrameHeader,
   FrameReader,

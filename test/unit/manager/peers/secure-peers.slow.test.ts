@@ -6,7 +6,7 @@ import type { Message } from '../../../../raft/message.js';
 import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
 import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.js';
 import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
-import type { CertificateAuthority } from '../../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../../src/model/access/credentials.js';
 import { systemRandom } from '../../../../src/shared/random.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t, { type Test } from '../../../exact-tap.js';

@@ -8,7 +8,7 @@
 import { randomBytes } from 'node:crypto';
 import { serverId, term } from '../../../../raft/ids.js';
 import { FrameProgress } from '../../../../src/manager/peers/frame-progress.js';
-import { HeartbeatDelay } from '../../../../src/manager/replica/heartbeat-delay.js';
+import { HeartbeatDelay } from '../../../../src/manager/replica/leader/heartbeat-delay.js';
 import { DEFAULT_TIMING } from '../../../../src/manager/shared/config.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster } from '../helpers.js';

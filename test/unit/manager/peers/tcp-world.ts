@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { type ServerId, serverId } from '../../../../raft/ids.js';
+import { type BootRecord, nextBoot } from '../../../../src/manager/peers/copied-disks.js';
 import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.js';
-import { type BootRecord, nextBoot } from '../../../../src/manager/peers/starts.js';
 import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';

@@ -7,7 +7,7 @@
 import { mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { openManager } from '../../../../src/manager/open.js';
 import { systemClock } from '../../../../src/shared/clock.js';

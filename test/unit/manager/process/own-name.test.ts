@@ -2,8 +2,8 @@
 import dns from 'node:dns/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import { hostname } from 'node:os';
+import { widenListenAddresses } from '../../../../src/manager/listen-addresses.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../../src/manager/options.js';
-import { widenListenAddresses } from '../../../../src/manager/own-name.js';
 import { listenError } from '../../../../src/manager/shared/listen-error.js';
 import t from '../../../exact-tap.js';
 import { memoryLogger } from '../process-helpers.js';

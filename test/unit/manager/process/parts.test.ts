@@ -9,9 +9,9 @@
 
 import { logIndex, term } from '../../../../raft/ids.js';
 import { createState } from '../../../../src/cluster/state/state.js';
+import { Watches } from '../../../../src/manager/leadership/assignments/watches.js';
 import { ClusterClock } from '../../../../src/manager/leadership/cluster-clock.js';
 import { AttemptTimeouts } from '../../../../src/manager/leadership/controllers/timeouts.js';
-import { Watches } from '../../../../src/manager/leadership/watches.js';
 import { LogCompaction } from '../../../../src/manager/replica/log-compaction.js';
 import {
   largerThan,
@@ -19,8 +19,8 @@ import {
   NOT_A_NUMBER,
   TOO_DEEP,
 } from '../../../../src/manager/shared/json-size.js';
-import { TaskIds } from '../../../../src/manager/specs/task-ids.js';
-import { NEW_STATUS } from '../../../../src/model/model.js';
+import { TaskIds } from '../../../../src/manager/tasks/ids.js';
+import { NEW_STATUS } from '../../../../src/model/task.js';
 import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';

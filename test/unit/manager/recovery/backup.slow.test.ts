@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { UNKNOWN_CLUSTER } from '../../../../raft/membership.js';
-import { download } from '../../../../src/client/http-call.js';
+import { download } from '../../../../src/client/transport/http-call.js';
 import { ChecksumVerifier } from '../../../../src/manager/backups/checksum.js';
 import {
   createBackup,

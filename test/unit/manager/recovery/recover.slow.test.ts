@@ -14,7 +14,7 @@ import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
 import { createState } from '../../../../src/cluster/state/state.js';
 import { Recovery } from '../../../../src/manager/bootstrap/recover.js';
 import { readUnapplied, replay, replayLog } from '../../../../src/manager/bootstrap/replay.js';
-import { parseAddressBook } from '../../../../src/manager/members/address-book.js';
+import { parseAddressBook } from '../../../../src/manager/membership/address-book.js';
 import { applyEntry } from '../../../../src/manager/replica/apply-entry.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../../src/model/ids.js';

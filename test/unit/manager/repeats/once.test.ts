@@ -1,5 +1,9 @@
 /** A retry or an `apply` whose response is lost takes effect once, whatever happens meanwhile. */
-import { CALL_MEMORY_MS, Calls, MAX_CALL_WEIGHT } from '../../../../src/cluster/state/calls.js';
+import {
+  CALL_MEMORY_MS,
+  Calls,
+  MAX_CALL_WEIGHT,
+} from '../../../../src/cluster/state/repeated-calls.js';
 import { revision } from '../../../../src/model/ids.js';
 import type { ClusterTime } from '../../../../src/model/time.js';
 import t from '../../../exact-tap.js';

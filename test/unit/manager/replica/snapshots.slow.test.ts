@@ -13,7 +13,7 @@ import type { InstallSnapshot } from '../../../../raft/message.js';
 import { DEFAULT_PEER_LIMITS } from '../../../../src/manager/peers/peer-context.js';
 import { createTcpTransport } from '../../../../src/manager/peers/peers.js';
 import type { IncomingChunks, PeerTransport } from '../../../../src/manager/peers/transport.js';
-import { Snapshots } from '../../../../src/manager/replica/snapshots.js';
+import { Snapshots } from '../../../../src/manager/replica/snapshots/snapshots.js';
 import type { Logger } from '../../../../src/shared/logger.js';
 import { openLevelStorage } from '../../../../storage/level-storage.js';
 import { type SnapshotReader, type Storage, StorageError } from '../../../../storage/storage.js';

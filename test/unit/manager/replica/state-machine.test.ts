@@ -1,8 +1,8 @@
 /** While a snapshot replaces the state, nothing of the old state may reach the disk. */
 import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../../raft/ids.js';
+import { raiseVersion } from '../../../../src/cluster/commands/cluster-version.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
-import { raiseVersion } from '../../../../src/cluster/commands/versions.js';
 import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
 import { OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import type { Storage } from '../../../../storage/storage.js';

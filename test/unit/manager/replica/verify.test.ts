@@ -6,9 +6,9 @@
  * finished ones.
  */
 import { serverId } from '../../../../raft/ids.js';
-import { verifyState } from '../../../../src/client/verify.js';
+import { verifyState } from '../../../../src/client/managers/verify-state.js';
+import { judgeDigests } from '../../../../src/manager/replica/compare-digests.js';
 import { Readiness } from '../../../../src/manager/replica/readiness.js';
-import { judgeDigests } from '../../../../src/manager/replica/verdict.js';
 import { type JsonRoute, routes } from '../../../../src/protocol/routes.js';
 import type { Verification } from '../../../../src/protocol/schemas/managers.js';
 import type { Storage } from '../../../../storage/storage.js';

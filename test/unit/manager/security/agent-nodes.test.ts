@@ -6,7 +6,7 @@
  */
 
 import type { Caller } from '../../../../src/manager/shared/roles.js';
-import type { Role } from '../../../../src/model/access.js';
+import type { Role } from '../../../../src/model/access/credentials.js';
 import type { NodeId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { ServiceCluster } from '../../services/helpers.js';

@@ -2,7 +2,7 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
 import { createState } from '../../../../src/cluster/state/state.js';
-import { certificateHandlers } from '../../../../src/manager/api/handlers/certificates.js';
+import { certificateHandlers } from '../../../../src/manager/api/handlers/access/certificates.js';
 import { createCa } from '../../../../src/manager/keys/certificates.js';
 import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
 import type { QuorateError } from '../../../../src/protocol/errors.js';

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net';
 import { connect, createServer } from 'node:tls';
 import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
 import { buildChain } from '../../../../src/manager/keys/keyring.js';
-import type { CertificateAuthority } from '../../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../../src/model/access/credentials.js';
 import { parseCertificateSubject } from '../../../../src/protocol/certificate-subject.js';
 import { systemRandom } from '../../../../src/shared/random.js';
 import t from '../../../exact-tap.js';

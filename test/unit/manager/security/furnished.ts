@@ -5,7 +5,7 @@
  */
 import { toRecipient } from '../../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
-import { must } from '../../../../src/model/invariant.js';
+import { must } from '../../../../src/model/util/invariant.js';
 import { STORE } from '../../../backups/examples.js';
 import { ServiceCluster } from '../../services/helpers.js';
 import {

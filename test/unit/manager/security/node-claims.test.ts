@@ -1,5 +1,5 @@
 /** Which worker may claim the name of a node, and what a refused worker is told. */
-import type { ClaimRejection } from '../../../../src/cluster/commands/node-owners.js';
+import type { ClaimRejection } from '../../../../src/cluster/commands/nodes/owners.js';
 import {
   ownershipError,
   refuseAgentNode,
@@ -7,7 +7,7 @@ import {
 } from '../../../../src/manager/api/access/node-owners.js';
 import type { Replica } from '../../../../src/manager/replica/replica.js';
 import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
-import type { Token } from '../../../../src/model/access.js';
+import type { Token } from '../../../../src/model/access/credentials.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import type { RegisterBody } from '../../../../src/protocol/schemas/workers.js';
 import t from '../../../exact-tap.js';

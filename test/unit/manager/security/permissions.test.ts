@@ -11,15 +11,15 @@ import {
   requireRole,
   toCallerKey,
 } from '../../../../src/manager/shared/roles.js';
-import type { Role } from '../../../../src/model/access.js';
+import type { Role } from '../../../../src/model/access/credentials.js';
 import {
   allows,
   findDenial,
   getRestrictions,
   type RequiredRole,
   type Rights,
-} from '../../../../src/model/permissions.js';
-import { canSee, EVERYTHING, inScope, isWithin } from '../../../../src/model/scope.js';
+} from '../../../../src/model/access/permissions.js';
+import { canSee, EVERYTHING, inScope, isWithin } from '../../../../src/model/access/scope.js';
 import t from '../../../exact-tap.js';
 import { job, PROGRAM, withLinks } from '../../cluster/refusals/story.js';
 

@@ -1,5 +1,5 @@
 /** The roles that may use each route. Written by hand, to catch a route with the wrong role. */
-import { ROLES, type Role } from '../../../../src/model/access.js';
+import { ROLES, type Role } from '../../../../src/model/access/credentials.js';
 import type { RouteName } from '../../../../src/protocol/routes.js';
 
 const SEE = ['read', 'submit', 'execute', 'operate', 'admin'] as const;

@@ -11,9 +11,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { DashboardProxy } from '../../../../src/cli/lib/dashboard-proxy.js';
-import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { CLUSTER_NAME, isManager } from '../../../../src/client/access/trust.js';
 import { QuorateClient } from '../../../../src/client/index.js';
-import { CLUSTER_NAME, isManager } from '../../../../src/client/trust.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import { createInitIntent, prepareDirectory } from '../../../../src/manager/bootstrap/prepare.js';
 import {
   createCa,
@@ -25,7 +25,7 @@ import { readKeyring, writeKeyring } from '../../../../src/manager/keys/keyring.
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import type { OpenOptions } from '../../../../src/manager/open.js';
 import type { ManagerOptions } from '../../../../src/manager/options.js';
-import type { CertificateAuthority } from '../../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../../src/model/access/credentials.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import type { CertificateSubject } from '../../../../src/protocol/certificate-subject.js';
 import type { RequestInput } from '../../../../src/protocol/http.js';

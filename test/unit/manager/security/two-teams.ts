@@ -5,10 +5,10 @@
  */
 import type { CallContext } from '../../../../src/manager/api/api.js';
 import type { Caller } from '../../../../src/manager/shared/roles.js';
-import type { Role } from '../../../../src/model/access.js';
-import { RELEASE_MARK } from '../../../../src/model/features.js';
+import type { Role } from '../../../../src/model/access/credentials.js';
 import { nodeId, taskId } from '../../../../src/model/ids.js';
-import { must } from '../../../../src/model/invariant.js';
+import { must } from '../../../../src/model/util/invariant.js';
+import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
 import type { ServiceCluster } from '../../services/helpers.js';
 
 export const handler = (name: string) => ({ type: 'handler', name }) as const;

@@ -14,12 +14,12 @@ import { QuorateError } from '../../../../protocol/errors.js';
 import { sleep } from '../../../../shared/clock.js';
 import { listOrigins, openClusterStore, requireStore } from '../../../backups/cluster-store.js';
 import { createBackup as streamFreshBackup } from '../../../backups/create.js';
-import { requireDuration } from '../../../specs/task-options.js';
+import { requireDuration } from '../../../tasks/options.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../outcomes.js';
-import { DEFAULT_PAGE_SIZE } from '../reads.js';
+import { proposeOrThrow } from '../propose.js';
+import { DEFAULT_PAGE_SIZE } from '../read-consistency.js';
 
 /**
  * A follower waits 10 s for the leader by default, and should get the store's error before that.

@@ -1,5 +1,5 @@
 import type { DumpCommands } from '../../../../model/backups/volumes.js';
-import { fillReferences } from '../../../../model/parameters.js';
+import { fillReferences } from '../../../../model/workflow-parameters.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import { isInnerPath } from '../../../services/run-config.js';
 

@@ -5,10 +5,10 @@
 
 import { listServicesOn } from '../../../../cluster/queries/backups.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
+import { inScope, type Scope } from '../../../../model/access/scope.js';
 import type { BackupName } from '../../../../model/backups/store.js';
 import type { RestoreSource } from '../../../../model/backups/volumes.js';
 import { toWallTime } from '../../../../model/dates.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
 import { getVersion, type Service } from '../../../../model/service.js';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */

@@ -3,11 +3,11 @@ import {
   DEFAULT_VOLUME_BACKUP_EVERY_MS,
   type DeclaredPolicy,
 } from '../../../../model/backups/volumes.js';
-import { formatExactDuration } from '../../../../model/durations.js';
+import { formatExactDuration } from '../../../../model/text/durations.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError } from '../../../../protocol/errors.js';
-import type { FileNames } from '../../../services/names.js';
-import { requireDuration } from '../../../specs/task-options.js';
+import type { FileNames } from '../../../services/application-names.js';
+import { requireDuration } from '../../../tasks/options.js';
 
 type BackupDefinition = Exclude<VolumeDefinition['backup'], false | undefined>;
 

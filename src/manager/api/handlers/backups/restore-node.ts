@@ -1,23 +1,23 @@
 /* Chooses the node of a restore, and checks that the volumes and their services can move there. */
 
-import { getInstanceLoad } from '../../../../cluster/queries/services.js';
+import { getInstanceLoad } from '../../../../cluster/queries/services/services.js';
 import { describeForeign, hasForeign } from '../../../../cluster/queries/volumes.js';
-import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
+import { canEverFit, fitsLoad } from '../../../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { isOwnWorker } from '../../../../model/features.js';
+import { inScope, scopeOf } from '../../../../model/access/scope.js';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
-import { NO_VOLUMES } from '../../../../model/model.js';
-import { inScope, scopeOf } from '../../../../model/scope.js';
 import {
   getDataNodeIds,
   getVersion,
   type Service,
   toInstanceSpec,
 } from '../../../../model/service.js';
-import { withOptions } from '../../../../model/spec.js';
+import { NO_VOLUMES } from '../../../../model/task.js';
+import { withOptions } from '../../../../model/tasks/spec.js';
+import { isOwnWorker } from '../../../../model/worker-features.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
-import { requireLeadership, requireNode } from '../reads.js';
+import { requireLeadership, requireNode } from '../read-consistency.js';
 import { cannotRestore, type PlannedVolume } from './restore-sources.js';
 
 const BYTES_PER_MIB = 2 ** 20;

@@ -5,12 +5,13 @@ import {
   listBackups,
   readManifest,
 } from '../../../../backups/catalog.js';
-import { findLastingCollapse, selectEarlier } from '../../../../backups/collapses.js';
 import { backupDamaged } from '../../../../backups/errors.js';
 import { hasCommandChanged } from '../../../../backups/fingerprints.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
+import { findLastingCollapse, selectEarlier } from '../../../../backups/shrunken-backups.js';
 import { listWrittenBy } from '../../../../cluster/queries/backups.js';
 import { findVolumeProblem } from '../../../../cluster/queries/volumes.js';
+import type { Scope } from '../../../../model/access/scope.js';
 import type {
   BackupManifest,
   BackupRef,
@@ -24,8 +25,7 @@ import {
   type VolumeContent,
 } from '../../../../model/backups/volumes.js';
 import type { NodeId } from '../../../../model/ids.js';
-import { must } from '../../../../model/invariant.js';
-import type { Scope } from '../../../../model/scope.js';
+import { must } from '../../../../model/util/invariant.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { listOrigins, storeNotSet } from '../../../backups/cluster-store.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -63,7 +63,7 @@ interface ChosenBackup {
   readonly size: BackupSize;
   /** The backup before this backup, so that the user can compare their sizes. */
   readonly predecessor: { readonly id: string; readonly size: BackupSize } | null;
-  /** Set if an earlier backup had over ten times as much data (src/backups/collapses.ts). */
+  /** Set if an earlier backup had over ten times as much data (src/backups/shrunken-backups.ts). */
   readonly collapse: Collapse | undefined;
   /** Whether the volume's commands `dump` and `restore` have changed since the backup. */
   readonly hasDumpChanged: boolean;

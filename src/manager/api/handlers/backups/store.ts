@@ -30,12 +30,12 @@ import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/error
 import type { BodyOf } from '../../../../protocol/http.js';
 import { listOrigins } from '../../../backups/cluster-store.js';
 import { isPublicKey } from '../../../keys/recovery-key.js';
-import { hasJoined } from '../../../members/address-book.js';
+import { hasJoined } from '../../../membership/address-book.js';
 import type { Caller } from '../../../shared/roles.js';
-import { requireDuration } from '../../../specs/task-options.js';
+import { requireDuration } from '../../../tasks/options.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../outcomes.js';
+import { proposeOrThrow } from '../propose.js';
 
 /** A follower waits 10 s for the leader by default, and the probes must end before that. */
 const PROBE_MS = 7000;

@@ -5,13 +5,13 @@
  *
  * A test is a rehearsal of a restore, which stops and replaces nothing.
  */
-import { getInstanceLoad } from '../../../../cluster/queries/services.js';
-import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
+import { getInstanceLoad } from '../../../../cluster/queries/services/services.js';
+import { canEverFit, fitsLoad } from '../../../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import { getDumpCommands } from '../../../../model/backups/volumes.js';
-import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/model.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
-import { withOptions } from '../../../../model/spec.js';
+import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/task.js';
+import { withOptions } from '../../../../model/tasks/spec.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
 import { cannotRestore, type PlannedVolume } from './restore-sources.js';
 

@@ -15,9 +15,9 @@
  * The file of another role is still applied, but with the longer retention and a warning.
  */
 
-import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
+import { listVolumes } from '../../../../cluster/commands/deployments/manifest-parts.js';
 import { listWritingServices } from '../../../../cluster/queries/backups.js';
-import { isSame } from '../../../../cluster/queries/services.js';
+import { isSame } from '../../../../cluster/queries/services/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { DEFAULT_RETENTION, type Retention } from '../../../../model/backups/store.js';
 import {
@@ -31,8 +31,8 @@ import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { Manifest } from '../../../../protocol/schemas/services.js';
+import type { FileNames } from '../../../services/application-names.js';
 import { type Change, diff } from '../../../services/diff.js';
-import type { FileNames } from '../../../services/names.js';
 import { type Caller, requireRole } from '../../../shared/roles.js';
 import { checkDumpCommands } from './dump-commands.js';
 import { parsePolicy, toFileFields } from './parse-policy.js';

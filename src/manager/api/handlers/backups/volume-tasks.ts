@@ -13,12 +13,12 @@
  * ending `upload` marks an unfinished upload.
  */
 
-import { findLastingCollapse, listCollapses } from '../../../../backups/collapses.js';
 import { toFingerprints } from '../../../../backups/fingerprints.js';
 import { toRecipient } from '../../../../backups/keys.js';
 import { createBackupName, toKey } from '../../../../backups/layout.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
 import { prune } from '../../../../backups/retention.js';
+import { findLastingCollapse, listCollapses } from '../../../../backups/shrunken-backups.js';
 import { beginUpload, writeManifest } from '../../../../backups/upload.js';
 import {
   listAttemptsOn,
@@ -43,21 +43,21 @@ import {
 } from '../../../../model/backups/volumes.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
-import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion, isRollingOut } from '../../../../model/service.js';
+import { must, unreachable } from '../../../../model/util/invariant.js';
 import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.js';
 import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.js';
+import { formatTimeline } from '../../../../protocol/cluster-timeline.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import { formatTimeline } from '../../../../protocol/timeline.js';
 import { openClusterStore, requireStore } from '../../../backups/cluster-store.js';
 import { toggleSeal } from '../../../backups/file-keys.js';
-import { toTemporaryInstance } from '../../../leadership/assigned-services.js';
+import { toTemporaryInstance } from '../../../leadership/assignments/services.js';
 import { requireOwnNode } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
+import { requireAttempt } from '../nodes/workers.js';
 import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';
-import { requireAttempt } from '../workers.js';
+import { COMMAND_BYTES, requireSuccess } from '../propose.js';
 
 const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);
 

@@ -7,13 +7,13 @@
  * only to let change.ts pause between pieces of work.
  */
 
-import { CancelOrder } from '../../../../cluster/queries/cancel-order.js';
+import { CancelOrder } from '../../../../cluster/queries/tasks/cancel-order.js';
 import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
-import type { Task } from '../../../../model/model.js';
+import type { Task } from '../../../../model/task.js';
 import { weighPackReads } from '../../../shared/pack-reads.js';
-import { COMMAND_BYTES } from '../outcomes.js';
+import { COMMAND_BYTES } from '../propose.js';
 import type { Planner, Target } from './change.js';
 import type { Search, Selection } from './selection.js';
 

@@ -12,15 +12,15 @@
 
 import type { Command, Outcome } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
-import type { Task, TaskState } from '../../../../model/model.js';
+import type { Task, TaskState } from '../../../../model/task.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Clock } from '../../../../shared/clock.js';
-import type { OpenChange } from '../../../leadership/bulk-changes.js';
+import type { OpenChange } from '../../../leadership/tasks/bulk-changes.js';
 import { taskNotFound } from '../../../shared/errors.js';
 import { formatCursor, invalidCursor } from '../cursors.js';
-import { requireSuccess, withCaller } from '../outcomes.js';
-import { requireLeadership } from '../reads.js';
+import { requireSuccess, withCaller } from '../propose.js';
+import { requireLeadership } from '../read-consistency.js';
 import type { Search, Selection, Start } from './selection.js';
 
 /** skipped: the change no longer applies to the task. An error: the change was rejected. */

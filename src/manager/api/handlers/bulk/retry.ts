@@ -3,7 +3,8 @@
  * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A.
  *
  * The search leaves out the tasks whose refusal it can foresee, so that a dry run shows them. One
- * example is a child on which an ancestor has given up (cluster/commands/history/given-up.ts).
+ * example is a child on which an ancestor has given up
+ * (cluster/commands/steps/abandoned-children.ts).
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -12,21 +13,21 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
   type WorkflowToCheck,
-} from '../../../../cluster/commands/history/given-up.js';
-import { checkTaskItself, rejected } from '../../../../cluster/commands/retry-checks.js';
+} from '../../../../cluster/commands/steps/abandoned-children.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
-import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
-import type { Reader } from '../../../../cluster/queries/workflows.js';
-import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
+import { checkTaskItself, rejected } from '../../../../cluster/commands/tasks/retry-checks.js';
+import { ANY_TASK, matches } from '../../../../cluster/queries/tasks/list.js';
+import type { Reader } from '../../../../cluster/queries/workflows/workflows.js';
+import { isInOrderedGroup } from '../../../../cluster/state/queues/table.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
+import { canSee } from '../../../../model/access/scope.js';
 import type { CommandOf } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/model.js';
 import { queueOf } from '../../../../model/queue.js';
-import { canSee } from '../../../../model/scope.js';
+import type { Task } from '../../../../model/task.js';
 import { getCause } from '../../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import { withCaller } from '../outcomes.js';
+import { withCaller } from '../propose.js';
 import { describeRejection } from '../rejections.js';
 import type { Planner, Refusal, Target } from './change.js';
 import type { Search, Selection } from './selection.js';

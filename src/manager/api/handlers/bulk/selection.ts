@@ -4,27 +4,27 @@
  * pending.
  */
 
-import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import { isInPausedGroup } from '../../../../cluster/state/queues/groups.js';
 import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
+import { canSee, scopeOf } from '../../../../model/access/scope.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { FullTask, Task, TaskState } from '../../../../model/model.js';
-import { canSee, scopeOf } from '../../../../model/scope.js';
+import type { FullTask, Task, TaskState } from '../../../../model/task.js';
 import {
   isCondition,
   matchesCondition,
   matchesPendingFilter,
-} from '../../../../model/task-condition.js';
+} from '../../../../model/tasks/condition.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
-import { type ListSource, readTaskPage, type TaskPageOptions } from '../list-tasks.js';
-import { taskFilter } from '../task-filter.js';
-import { createWaitTest } from '../task-view.js';
+import { taskFilter } from '../tasks/filter.js';
+import { type ListSource, readTaskPage, type TaskPageOptions } from '../tasks/list.js';
+import { createWaitTest } from '../tasks/view.js';
 
 /** The counters of the state at the first call. Tasks that came later are not selected. */
 export interface Start {

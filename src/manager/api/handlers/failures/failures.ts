@@ -3,19 +3,19 @@
  * the client adds up the groups that have the same fingerprint.
  */
 
-import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.js';
 import { type FailureView, failureView } from '../../../../cluster/queries/views.js';
+import { scopeOf } from '../../../../model/access/scope.js';
 import { toWallTime } from '../../../../model/dates.js';
-import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
-import type { Run, Task } from '../../../../model/model.js';
-import { scopeOf } from '../../../../model/scope.js';
+import type { Run, Task } from '../../../../model/task.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/tasks/error-groups.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
-import { createListSource, readViewPage, TIME_SLICE_MS } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
-import { untilConsistent } from '../reads.js';
-import { taskFilter } from '../task-filter.js';
+import { untilConsistent } from '../read-consistency.js';
+import { taskFilter } from '../tasks/filter.js';
+import { createListSource, readViewPage, TIME_SLICE_MS } from '../tasks/list.js';
 import { describeFailure, getFingerprint, isRootFailure, withRetryCause } from './fingerprint.js';
 import { normalizeMessage } from './message.js';
 

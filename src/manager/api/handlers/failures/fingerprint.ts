@@ -5,15 +5,19 @@
  * errors. Whatever differs between two occurrences, such as ids and line numbers, is removed first.
  */
 import { createHash } from 'node:crypto';
-import type { RetryCause } from '../../../../cluster/queries/retrying.js';
+import type { RetryCause } from '../../../../cluster/queries/tasks/retrying.js';
 import type { FailureView, TaskSnapshot } from '../../../../cluster/queries/views.js';
-import { formatErrorChain, omitStacks, summarizeError } from '../../../../model/error-text.js';
 import {
   type AttemptResult,
   NO_RESULT,
   type SerializedError,
   type Task,
-} from '../../../../model/model.js';
+} from '../../../../model/task.js';
+import {
+  formatErrorChain,
+  omitStacks,
+  summarizeError,
+} from '../../../../model/tasks/error-text.js';
 import { getCause } from '../../../../model/workflow.js';
 import { inputOf, isBytes } from '../../../../shared/payload.js';
 import { findStatus, normalizeMessage } from './message.js';

@@ -1,9 +1,9 @@
 /** Guesses from its output why a program or container has failed. */
 
 import { stripVTControlCharacters } from 'node:util';
-import { type EncodedOutput, splitByStream } from '../../../../client/output.js';
-import { formatFrame } from '../../../../model/error-text.js';
-import type { StackFrame } from '../../../../model/model.js';
+import { type EncodedOutput, splitByStream } from '../../../../client/tasks/output.js';
+import type { StackFrame } from '../../../../model/task.js';
+import { formatFrame } from '../../../../model/tasks/error-text.js';
 import { parseStack } from '../../../../shared/v8-stack.js';
 
 export interface Frame extends Pick<StackFrame, 'functionName' | 'file' | 'column'> {

@@ -3,7 +3,7 @@
  * quorum, because an empty or stale list would remove or misdirect traffic.
  */
 
-import { scopeOf } from '../../../../model/scope.js';
+import { scopeOf } from '../../../../model/access/scope.js';
 import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
 import type { Replica } from '../../../replica/replica.js';
 import { listVisibleServices, requireVisibleService } from '../../../services/rights.js';

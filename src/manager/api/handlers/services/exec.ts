@@ -7,9 +7,9 @@
  * A command has a lease: the worker kills it if no call arrives for EXEC_LEASE_MS.
  */
 
-import { checkApplication } from '../../../../cluster/queries/applications.js';
+import { checkApplication } from '../../../../cluster/queries/deployments/applications.js';
+import { inScope, scopeOf } from '../../../../model/access/scope.js';
 import type { NodeId } from '../../../../model/ids.js';
-import { inScope, scopeOf } from '../../../../model/scope.js';
 import { getVersion, type Service } from '../../../../model/service.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { EXEC_LEASE_MS, EXEC_WAIT_MS } from '../../../../protocol/exec.js';
@@ -25,8 +25,8 @@ import { implement } from '../../api.js';
 import type { NoResponse } from '../../workers/requests.js';
 import { forward } from '../forward.js';
 import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES } from '../outcomes.js';
-import { findVisibleTask } from '../reads.js';
+import { COMMAND_BYTES } from '../propose.js';
+import { findVisibleTask } from '../read-consistency.js';
 
 /** The size of a command is limited, because the audit log stores the whole command. */
 const MAX_COMMAND_BYTES = 16 << 10;

@@ -1,8 +1,8 @@
 /** The routes that apply files, and that show, scale, restart and remove services. */
 
-import { findRollbackTarget } from '../../../../cluster/queries/services.js';
+import { findRollbackTarget } from '../../../../cluster/queries/services/services.js';
+import { scopeOf } from '../../../../model/access/scope.js';
 import type { Command } from '../../../../model/command.js';
-import { scopeOf } from '../../../../model/scope.js';
 import type { Service } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { randomString } from '../../../../shared/random.js';
@@ -14,11 +14,11 @@ import {
 import { toSummary, toView } from '../../../services/views.js';
 import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
+import { applyManifest } from '../deployments/apply.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../outcomes.js';
-import { untilConsistent } from '../reads.js';
-import { identifyCall } from '../repeats.js';
-import { applyManifest } from './apply.js';
+import { proposeOrThrow } from '../propose.js';
+import { untilConsistent } from '../read-consistency.js';
+import { identifyCall } from '../repeated-calls.js';
 
 export const REQUEST_ID_LENGTH = 16;
 

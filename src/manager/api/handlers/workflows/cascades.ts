@@ -4,17 +4,17 @@
  * searched for and changed one batch at a time.
  */
 
-import { findEndedBy } from '../../../../cluster/queries/ended-by.js';
-import { MAX_PURGED_TASKS } from '../../../../cluster/queries/retention.js';
-import { listMembers } from '../../../../cluster/queries/workflows.js';
+import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.js';
+import { MAX_PURGED_TASKS } from '../../../../cluster/queries/tasks/retention.js';
+import { listMembers } from '../../../../cluster/queries/workflows/workflows.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
+import { canSee, scopeOf } from '../../../../model/access/scope.js';
 import type { TaskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/model.js';
-import { canSee, scopeOf } from '../../../../model/scope.js';
+import type { Task } from '../../../../model/task.js';
 import { workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
-import { proposeOrThrow, withCaller } from '../outcomes.js';
+import { proposeOrThrow, withCaller } from '../propose.js';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const RETRIES_PER_BATCH = 250;

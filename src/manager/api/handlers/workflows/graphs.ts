@@ -6,7 +6,7 @@
  * exists, as after a purge.
  */
 
-import { collapse } from '../../../../cluster/queries/workflow-stages.js';
+import { collapse } from '../../../../cluster/queries/workflows/stages.js';
 import {
   countActiveMembers,
   getCountedState,
@@ -14,12 +14,12 @@ import {
   memberView,
   type Reader,
   workflowView,
-} from '../../../../cluster/queries/workflows.js';
+} from '../../../../cluster/queries/workflows/workflows.js';
 import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { toWallTime } from '../../../../model/dates.js';
 import type { TaskId } from '../../../../model/ids.js';
-import type { Condition, Task, WorkflowSpec } from '../../../../model/model.js';
 import type { PendingReason } from '../../../../model/queue.js';
+import type { Condition, Task, WorkflowSpec } from '../../../../model/task.js';
 import {
   getGraphMaxAge,
   type MemberState,
@@ -28,7 +28,7 @@ import {
 } from '../../../../model/workflow.js';
 import type { WorkflowGraph, WorkflowStage } from '../../../../protocol/schemas/workflows.js';
 import type { Clock } from '../../../../shared/clock.js';
-import type { ListSource } from '../list-tasks.js';
+import type { ListSource } from '../tasks/list.js';
 
 const MAX_CACHED_GRAPHS = 16;
 /** The longest time without a pause for other work. */

@@ -3,7 +3,7 @@
  * called the owner here. The tasks that belong to the workflow are its members.
  */
 
-import { listChildFailures, listChildResults } from '../../../../cluster/queries/history.js';
+import { listChildFailures, listChildResults } from '../../../../cluster/queries/steps/history.js';
 import {
   countActiveMembers,
   getCountedState,
@@ -11,34 +11,34 @@ import {
   listResults,
   memberView,
   workflowView,
-} from '../../../../cluster/queries/workflows.js';
+} from '../../../../cluster/queries/workflows/workflows.js';
 import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
+import { findDenial } from '../../../../model/access/permissions.js';
+import { scopeOf } from '../../../../model/access/scope.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { taskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/model.js';
-import { getCombination } from '../../../../model/parameters.js';
-import { readValue } from '../../../../model/payload.js';
-import { findDenial } from '../../../../model/permissions.js';
-import { scopeOf } from '../../../../model/scope.js';
+import type { Task } from '../../../../model/task.js';
+import { readValue } from '../../../../model/tasks/payload.js';
 import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
+import { getCombination } from '../../../../model/workflow-parameters.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { measureView } from '../../../shared/page-size.js';
 import { type Caller, requireOwnNode } from '../../../shared/roles.js';
-import { TaskIds } from '../../../specs/task-ids.js';
-import { requireDuration } from '../../../specs/task-options.js';
+import { TaskIds } from '../../../tasks/ids.js';
+import { requireDuration } from '../../../tasks/options.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
-import { createListSource, readTaskPage } from '../list-tasks.js';
+import { requireAttempt } from '../nodes/workers.js';
 import type { HandlersOptions } from '../options.js';
-import { DEFAULT_PAGE_SIZE, findVisibleTask, untilConsistent } from '../reads.js';
-import { submitSpec } from '../submit.js';
-import { taskFilter } from '../task-filter.js';
-import { requireAttempt } from '../workers.js';
+import { DEFAULT_PAGE_SIZE, findVisibleTask, untilConsistent } from '../read-consistency.js';
+import { taskFilter } from '../tasks/filter.js';
+import { createListSource, readTaskPage } from '../tasks/list.js';
+import { submitSpec } from '../tasks/submit.js';
 import { WorkflowGraphs } from './graphs.js';
-import { locateRejection, toWorkflowSpec } from './workflow-spec.js';
+import { locateRejection, toWorkflowSpec } from './spec.js';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;

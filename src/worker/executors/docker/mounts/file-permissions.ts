@@ -3,7 +3,7 @@
  * worker may not be root, and because a rootless engine maps the ids of a container to other ids.
  */
 import { basename, dirname } from 'node:path';
-import type { Mount } from '../../../../model/model.js';
+import type { Mount } from '../../../../model/task.js';
 import type { ResolvedFile } from '../../../resources/attempt-resources.js';
 import type { DockerClient } from '../client.js';
 import { lookUpOwner, packArchive } from '../results-archive.js';

@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto';
 import { lstat, opendir, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
 import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.js';
-import type { Mount } from '../../../../model/model.js';
+import type { Mount } from '../../../../model/task.js';
 import { MAX_VOLUMES } from '../../../../model/volume.js';
 import type { UserIds } from '../../../resources/attempt-resources.js';
 import { markOwned } from '../../volume-access.js';

@@ -3,7 +3,7 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
 import type { Pack } from 'tar-stream';
-import type { Mount } from '../../../../model/model.js';
+import type { Mount } from '../../../../model/task.js';
 import type { DockerClient } from '../client.js';
 import { findUser } from '../results-archive.js';
 import { readDirectory, type Visitor } from './read-directory.js';

@@ -22,8 +22,8 @@
 import { constants, type Stats } from 'node:fs';
 import { lstat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services.js';
-import type { Mount } from '../../../../model/model.js';
+import { isWithin } from '../../../../cluster/queries/services/services.js';
+import type { Mount } from '../../../../model/task.js';
 import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.js';
 import { DockerApiError } from '../client.js';
 import { PolicyError } from '../policy.js';

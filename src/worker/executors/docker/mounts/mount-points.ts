@@ -1,7 +1,7 @@
 import { lstat, stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services.js';
-import type { Mount } from '../../../../model/model.js';
+import { isWithin } from '../../../../cluster/queries/services/services.js';
+import type { Mount } from '../../../../model/task.js';
 import type { DockerClient } from '../client.js';
 import { findUser, packArchive } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';

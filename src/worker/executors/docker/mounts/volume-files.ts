@@ -6,8 +6,8 @@
  */
 import { chmod, lstat, mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services.js';
-import type { Mount } from '../../../../model/model.js';
+import { isWithin } from '../../../../cluster/queries/services/services.js';
+import type { Mount } from '../../../../model/task.js';
 import type { ResolvedFile } from '../../../resources/attempt-resources.js';
 import type { DockerClient } from '../client.js';
 import { findUser, packArchive } from '../results-archive.js';

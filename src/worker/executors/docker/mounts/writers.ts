@@ -3,7 +3,7 @@
  * workers on one engine. Each container lists its writable directories in a label.
  */
 import { realpath, stat } from 'node:fs/promises';
-import type { Mount } from '../../../../model/model.js';
+import type { Mount } from '../../../../model/task.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { describeConflict, type WriteAccess, withParents } from '../../../resources/directories.js';
 import type { DockerClient } from '../client.js';

@@ -8,7 +8,7 @@ import {
   type ApplicationHosts,
   type HostEntry,
   isLoopbackHost,
-} from '../../../../model/addresses.js';
+} from '../../../../model/services/addresses.js';
 
 const LOCAL_LINES = '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n';
 /** The lines after this one come from the worker, not from the leader. */

@@ -12,11 +12,11 @@
  * network at any time.
  */
 import { createHash } from 'node:crypto';
-import type { ApplicationHosts } from '../../../../model/addresses.js';
-import type { ContainerRun } from '../../../../model/model.js';
-import { groupBy } from '../../../../model/multimap.js';
 import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
 import type { InstanceOptions } from '../../../../model/service.js';
+import type { ApplicationHosts } from '../../../../model/services/addresses.js';
+import type { ContainerRun } from '../../../../model/task.js';
+import { groupBy } from '../../../../model/util/multimap.js';
 import type { Logger } from '../../../../shared/logger.js';
 import type { ContainerSummary } from '../api-types.js';
 import { DockerApiError, type DockerClient } from '../client.js';

@@ -6,7 +6,7 @@
  * batcher.ts closes a batch as soon as it is due. ../processes/batches.ts first waits for a process.
  */
 
-import { getOrCreate } from '../../../../model/multimap.js';
+import { getOrCreate } from '../../../../model/util/multimap.js';
 import type { Clock, Timer } from '../../../../shared/clock.js';
 
 export interface BatchLimits {

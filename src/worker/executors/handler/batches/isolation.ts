@@ -12,7 +12,7 @@
  * - The single calls may be too many for the receiver. That is not the fault of an item, so a
  *   RetryAfterError from such a call uses up no attempt, within the limit of single-calls.ts.
  */
-import { hasRetryAfter, RETRY_AFTER_ERROR } from '../../../../model/attempts.js';
+import { hasRetryAfter, RETRY_AFTER_ERROR } from '../../../../model/tasks/attempts.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { MAX_CHAIN_LENGTH } from '../../describe-thrown.js';
 import type { ExecutionOutcome } from '../../executor.js';

@@ -5,7 +5,7 @@
  * second 90. But the leader counts from the start of the attempt, and would take the item for stuck
  * soon after second 60. So at second 60, the item's progress tells the leader why it is still running.
  */
-import { LATE_CALL_IN_BATCH } from '../../../../model/attempts.js';
+import { LATE_CALL_IN_BATCH } from '../../../../model/tasks/attempts.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../../shared/clock.js';
 import type { ExecutionOutcome, ExecutorHooks, StopReason } from '../../executor.js';

@@ -8,7 +8,7 @@
  * refused every call for an hour, because the items would otherwise be postponed without end.
  */
 import { Semaphore } from '../../../../client/semaphore.js';
-import { hasRetryAfter } from '../../../../model/attempts.js';
+import { hasRetryAfter } from '../../../../model/tasks/attempts.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
 import {

@@ -13,7 +13,7 @@ import type { Clock, Timer } from '../../../../shared/clock.js';
 import type { Logger } from '../../../../shared/logger.js';
 import type { OutputStream } from '../../exec/launcher.js';
 import type { StopReason } from '../../executor.js';
-import { SecretMask } from '../../mask.js';
+import { SecretMask } from '../../secret-mask.js';
 import type { BatchContext } from '../batches/batched.js';
 import { type Message, packValue, parseFailure, protocolError, unpackValue } from './messages.js';
 import {

@@ -2,9 +2,9 @@
  * Reads and writes the lines of docs/reference/handler-protocol.md. A process can send anything.
  */
 import { types } from 'node:util';
-import { formatStack } from '../../../../model/error-text.js';
 import { isId } from '../../../../model/ids.js';
-import type { StackFrame } from '../../../../model/model.js';
+import type { StackFrame } from '../../../../model/task.js';
+import { formatStack } from '../../../../model/tasks/error-text.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import { foreignFrames } from '../../describe-thrown.js';
 import { PostponeError, RetryAfterError } from '../../errors.js';

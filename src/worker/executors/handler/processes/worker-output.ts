@@ -1,5 +1,5 @@
 import type { OutputStream } from '../../exec/launcher.js';
-import { MaskedStream, SecretMask } from '../../mask.js';
+import { MaskedStream, SecretMask } from '../../secret-mask.js';
 
 const STREAMS = ['stdout', 'stderr'] as const;
 

@@ -15,7 +15,7 @@
  */
 import type { Call } from './calls.js';
 import type { Replay, StoredCall } from './replay.js';
-import type { Turns } from './turns.js';
+import type { Turns } from './replay-order.js';
 
 /**
  * How many added steps in a row a cancel waits for. There is a limit because renamed steps look

@@ -15,7 +15,7 @@
  *
  * While the run does nothing but wait in this way, its timeout is paused.
  */
-import { MAX_WAIT_IN_SLOT_MS, MAX_WAIT_MS } from '../../../../model/history.js';
+import { MAX_WAIT_IN_SLOT_MS, MAX_WAIT_MS } from '../../../../model/steps/history.js';
 import type { Call, StepsHost } from './calls.js';
 import type { NewEntry } from './history.js';
 import { markDelayed } from './limiter-waits.js';

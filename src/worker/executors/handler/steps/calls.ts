@@ -4,9 +4,9 @@
  * run. steps.ts has the whole model.
  */
 import { AsyncLocalStorage, type AsyncResource } from 'node:async_hooks';
-import type { HistoryWrite, SuspendRequest } from '../../../../model/history.js';
-import type { SerializedValue } from '../../../../model/payload.js';
-import { STEP_MOVED } from '../../../../model/probation.js';
+import { STEP_MOVED } from '../../../../model/services/probation.js';
+import type { HistoryWrite, SuspendRequest } from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';

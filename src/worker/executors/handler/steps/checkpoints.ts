@@ -23,8 +23,8 @@
  *    last value becomes the recorded value of the read.
  */
 import { isDeepStrictEqual } from 'node:util';
-import type { CheckpointValue } from '../../../../model/history.js';
-import type { SerializedValue } from '../../../../model/payload.js';
+import type { CheckpointValue } from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { Note, Replay } from './replay.js';
 
 /** The value of a checkpoint, or null if the checkpoint has never been set. */

@@ -3,12 +3,12 @@
  * worker adds the error's class and fields to its report, and the parent's worker rebuilds the
  * error for `getFailedChildren`.
  */
-import { MAX_ERROR_DETAILS_CHARS } from '../../../../model/history.js';
-import type { SerializedError } from '../../../../model/model.js';
+import { MAX_ERROR_DETAILS_CHARS } from '../../../../model/steps/history.js';
+import type { SerializedError } from '../../../../model/task.js';
 import type { FailedChild } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { ExecutionOutcome } from '../../executor.js';
-import type { SecretMask } from '../../mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 import type { StepsHost } from './calls.js';
 import { toDerivedName } from './requests.js';
 import { restoreError, type StoredError, storeError } from './stored-errors.js';

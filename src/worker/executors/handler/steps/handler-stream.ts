@@ -6,7 +6,7 @@
  * again each time. So a handler may use either steps or `context.emit`. Whichever comes second
  * fails the task, which shows the mistake in the first test instead of after the first crash.
  */
-import { HANDLER_STEP } from '../../../../model/stream.js';
+import { HANDLER_STEP } from '../../../../model/steps/stream.js';
 import { codedError } from '../../errors.js';
 import type { StreamWriter, TryStream } from './stream-writer.js';
 

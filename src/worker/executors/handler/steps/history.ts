@@ -11,9 +11,9 @@ import {
   type HistoryPage,
   type HistoryWrite,
   MAX_WRITE_ENTRIES,
-} from '../../../../model/history.js';
-import { describeEmitter, type Segment } from '../../../../model/stream.js';
-import { measureSegments } from '../../../../model/stream-size.js';
+} from '../../../../model/steps/history.js';
+import { describeEmitter, type Segment } from '../../../../model/steps/stream.js';
+import { measureSegments } from '../../../../model/steps/stream-size.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { type Clock, sleep } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';

@@ -22,8 +22,8 @@
  *   A renamed step counts as a new step. If two steps have the same name, the task fails
  *   (`duplicateStep`).
  * - The handler gets an answer only when the answer is stored, and gets answers in the order of the
- *   history (turns.ts). So a first run and a replay use the same code, and a race has the same
- *   winner in both.
+ *   history (replay-order.ts). So a first run and a replay use the same code, and a race has the
+ *   same winner in both.
  * - If the outcome of a step's body was not stored, the body runs again. A step that must run at
  *   most once first records `started`, and will then fail instead of running again.
  *
@@ -33,9 +33,9 @@
  * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md#one-history.
  */
 
-import type { HistoryEntry } from '../../../../model/history.js';
-import { getOrCreate } from '../../../../model/multimap.js';
-import type { SerializedValue } from '../../../../model/payload.js';
+import type { HistoryEntry } from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
+import { getOrCreate } from '../../../../model/util/multimap.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import type { ParsedInput } from './parsed-input.js';
 import { toUndoName } from './requests.js';
@@ -205,7 +205,7 @@ export class Replay {
 
   /**
    * Whether a step that was called after `seen` entries may have started. A body runs only after a
-   * `begin` entry with at least that `seen` is stored (bodies.ts).
+   * `begin` entry with at least that `seen` is stored (step-bodies.ts).
    */
   hasBegun(seen: number, isCancellable: boolean): boolean {
     return (isCancellable ? this.#begunBeforeCancel : this.#begun) >= seen;

@@ -1,18 +1,22 @@
 /** Checks and encodes what a handler passes to its steps and waits. Every error fails the task. */
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
-import { checkJsonInput } from '../../../../client/check-input.js';
 import { checkName as checkKnownName } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
-import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/history.js';
+import { checkJsonInput } from '../../../../client/tasks/check-input.js';
 import { REQUEST_ROWS } from '../../../../model/options/task.js';
-import type { SerializedValue } from '../../../../model/payload.js';
+import {
+  MAX_CHECKPOINT_NAME_CHARS,
+  MAX_CHILDREN,
+  MAX_WAIT_MS,
+} from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
-import type { SecretMask } from '../../mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 import { checkJsonLoss } from '../json-loss.js';
 import { splitValue } from './stored-values.js';
 

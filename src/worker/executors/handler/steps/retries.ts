@@ -2,14 +2,14 @@
 import { createHash } from 'node:crypto';
 import { checkOptions } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
-import { MAX_ENTRY_ERROR_CHARS, MAX_WAIT_MS } from '../../../../model/history.js';
 import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js';
-import type { SerializedValue } from '../../../../model/payload.js';
+import { MAX_ENTRY_ERROR_CHARS, MAX_WAIT_MS } from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { StepOptions } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { encodeValue } from '../../../../shared/payload.js';
 import { errorToOutcome } from '../../errors.js';
-import type { SecretMask } from '../../mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 import type { NewEntry } from './history.js';
 import { storeError } from './stored-errors.js';
 

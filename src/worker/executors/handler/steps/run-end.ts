@@ -1,4 +1,4 @@
-import { describeWaits } from '../../../../model/history.js';
+import { describeWaits } from '../../../../model/steps/history.js';
 import type { Call, RunEnd } from './calls.js';
 import type { Phase } from './phase.js';
 

@@ -10,8 +10,6 @@
  */
 import { codedError } from '../../errors.js';
 import { type StopReason, safeString } from '../../executor.js';
-import type { Answers } from './answers.js';
-import type { Bodies } from './bodies.js';
 import {
   type Call,
   createMoveError,
@@ -21,15 +19,17 @@ import {
   type StepsHost,
   scopes,
 } from './calls.js';
+import type { LastNotes } from './final-entries.js';
 import type { HistorySync } from './history.js';
-import type { LastNotes } from './last-notes.js';
-import type { Linger } from './linger.js';
-import type { Pacer } from './pacer.js';
+import type { Linger } from './outside-awaits.js';
 import type { Phase } from './phase.js';
 import type { Replay } from './replay.js';
+import type { Pacer } from './replay-pace.js';
 import { findRunEnd } from './run-end.js';
-import type { UnansweredSteps } from './unanswered.js';
+import type { Answers } from './settle-calls.js';
+import type { Bodies } from './step-bodies.js';
 import type { Undos } from './undos.js';
+import type { UnansweredSteps } from './unsettled-calls.js';
 
 /** What the loop needs of its run. */
 interface Run {
@@ -165,7 +165,10 @@ export class RunLoop {
       unanswered.reject(steps, describeEnd(end));
   }
 
-  /** Returns true if the run now waits a while for the handler to go on by itself (linger.ts). */
+  /**
+   * Returns true if the run now waits a while for the handler to go on by itself
+   * (outside-awaits.ts).
+   */
   #tryLinger(): boolean {
     const { phase, linger } = this.#run;
     const mayGoOn = phase.isRunning && phase.stop === null;

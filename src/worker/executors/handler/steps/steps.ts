@@ -6,9 +6,9 @@
  *
  * A call such as `step` or `sleep` only appends entries to the task's history, and the handler gets
  * its answers only from that history. So a first run and a replay are the same code. Whenever the
- * handler has reacted to its last answer, run-loop.ts gives it the next one (answers.ts). If there
- * is no answer to give, the loop starts the steps' functions, called bodies, that are due
- * (bodies.ts). Then it checks whether the run can end (run-end.ts).
+ * handler has reacted to its last answer, run-loop.ts gives it the next one (settle-calls.ts). If
+ * there is no answer to give, the loop starts the steps' functions, called bodies, that are due
+ * (step-bodies.ts). Then it checks whether the run can end (run-end.ts).
  *
  * A run is in one of these phases (phase.ts):
  *
@@ -20,7 +20,7 @@
  *   suspending   the run has ended in this turn of the event loop, because the handler only waits.
  *                A call that comes now may just be middleware that reacts to the suspension
  *   suspended    if the handler goes on now, it was awaiting something outside its steps. The
- *                suspension came too early, and the task is resumed (linger.ts)
+ *                suspension came too early, and the task is resumed (outside-awaits.ts)
  *   ended        the run has ended in any other way, or its task has been resumed
  *
  * Two things can happen in any phase. A *cancel* is an entry of the history: the handler gets it as
@@ -30,10 +30,10 @@
  * A run that undoes its task is different, because the handler is only replayed. undos.ts decides
  * what runs then, and when the run ends.
  *
- * - The handler gets one answer at a time (pacer.ts), in the order of the history.
+ * - The handler gets one answer at a time (replay-pace.ts), in the order of the history.
  * - A run ends exactly once, and only when no body runs and no write is under way.
  * - When a run has ended, its open steps reject, so that the locks around them are released
- *   (unanswered.ts). On a worker that is closing they stay open, and nothing is thrown.
+ *   (unsettled-calls.ts). On a worker that is closing they stay open, and nothing is thrown.
  * - A worker that is closing does not start the last retry of a step. As soon as no other body
  *   runs, the run stops itself, and the task continues on another worker. A worker on probation
  *   does the same, but ends the run with an error that sends the task to the old version.
@@ -43,8 +43,8 @@
 
 import { AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
-import { type CheckpointValue, MAX_STEPS } from '../../../../model/history.js';
-import type { SerializedValue } from '../../../../model/payload.js';
+import { type CheckpointValue, MAX_STEPS } from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type {
   ChildrenOptions,
   ChildTask,
@@ -55,9 +55,7 @@ import type {
 import { decodeValue } from '../../../../shared/payload.js';
 import { codedError, StoppedError } from '../../errors.js';
 import { type StopReason, stoppedState } from '../../executor.js';
-import { SecretMask } from '../../mask.js';
-import { Answers } from './answers.js';
-import { Bodies } from './bodies.js';
+import { SecretMask } from '../../secret-mask.js';
 import {
   type Call,
   createAnswer,
@@ -72,14 +70,14 @@ import {
 import { Checkpoints } from './checkpoints.js';
 import { EntryWriter } from './entry-writer.js';
 import { readFailedChildren, toFailuresStep } from './failed-children.js';
+import { LastNotes } from './final-entries.js';
 import { createMixedEmitError, HandlerStream } from './handler-stream.js';
 import { HistorySync, type StoredHistory } from './history.js';
-import { LastNotes } from './last-notes.js';
-import { Linger } from './linger.js';
-import type { Pacer } from './pacer.js';
+import { Linger } from './outside-awaits.js';
 import type { ParsedInput } from './parsed-input.js';
 import { Phase } from './phase.js';
 import { type CallKind, Replay, toKey } from './replay.js';
+import type { Pacer } from './replay-pace.js';
 import {
   checkName,
   encodeCheckpoint,
@@ -91,10 +89,12 @@ import {
 } from './requests.js';
 import { describeFailure, toRetryPolicy } from './retries.js';
 import { RunLoop } from './run-loop.js';
+import { Answers } from './settle-calls.js';
+import { Bodies } from './step-bodies.js';
 import { listWrappedErrors } from './stored-errors.js';
 import { StreamWriter } from './stream-writer.js';
-import { UnansweredSteps } from './unanswered.js';
 import { Undos } from './undos.js';
+import { UnansweredSteps } from './unsettled-calls.js';
 
 /** After `continueAsNew`, a history begins with the input, followed by any undelivered cancel. */
 const INHERITED_CANCEL_INDEX = 1;

@@ -7,7 +7,7 @@ import type { ErrorClass } from '../../../../protocol/handlers.js';
 import { isError, MAX_MESSAGE_CHARS, readProperty } from '../../describe-thrown.js';
 import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../../errors.js';
 import { safeString } from '../../executor.js';
-import type { SecretMask } from '../../mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 
 /** What a step has thrown, as JSON. */
 export type StoredError =

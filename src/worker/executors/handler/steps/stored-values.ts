@@ -6,11 +6,11 @@
  */
 import { Stream } from 'node:stream';
 import { types } from 'node:util';
-import { MAX_JSON_DEPTH } from '../../../../model/model.js';
+import { MAX_JSON_DEPTH } from '../../../../model/task.js';
 import type { ErrorClass } from '../../../../protocol/handlers.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
-import type { SecretMask } from '../../mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 import { describeLostPart, isCollection, toLossError } from '../json-loss.js';
 import {
   listClassMembers,

@@ -8,14 +8,14 @@
  * The chunks take the same queue as the entries of the history. A try flushes its chunks before its
  * outcome is appended, so a step whose value is stored has all of its chunks stored too.
  */
-import { findNonJson } from '../../../../client/check-input.js';
-import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/history.js';
-import { MAX_JSON_DEPTH } from '../../../../model/model.js';
-import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/stream.js';
-import { measureChunk } from '../../../../model/stream-size.js';
+import { findNonJson } from '../../../../client/tasks/check-input.js';
+import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/steps/history.js';
+import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/steps/stream.js';
+import { measureChunk } from '../../../../model/steps/stream-size.js';
+import { MAX_JSON_DEPTH } from '../../../../model/task.js';
 import { atNextPeriod } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
-import type { SecretMask } from '../../mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 import type { StepsHost } from './calls.js';
 import type { HistorySync } from './history.js';
 

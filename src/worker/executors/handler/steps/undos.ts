@@ -4,7 +4,7 @@
  *
  * A function cannot be stored. So before the step begins, the run only appends an `undoable` entry
  * with the step's name. When the managers have decided that the task has failed, they append an
- * `undoing` entry, and give the task another run (cluster/commands/history/undo.ts). In that run:
+ * `undoing` entry, and give the task another run (cluster/commands/steps/undo.ts). In that run:
  *
  * 1. The handler is replayed, only so that it passes its `undo` functions again. It gets its stored
  *    answers, but none of its steps or waits begins, and what it returns or throws is ignored.
@@ -17,23 +17,23 @@
  * Like any other run, this run can be suspended or lost. The next run skips the finished undos.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/history.js';
-import type { SerializedValue } from '../../../../model/payload.js';
-import { isRepairable } from '../../../../model/undo.js';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/steps/history.js';
+import { isRepairable } from '../../../../model/steps/undo.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Timer } from '../../../../shared/clock.js';
 import { codedError, errorToOutcome, NonRetryableError } from '../../errors.js';
 import { collectResults, readPages } from '../../results.js';
-import type { Answers } from './answers.js';
-import type { Bodies } from './bodies.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
 import type { EntryWriter } from './entry-writer.js';
 import type { Phase } from './phase.js';
 import { type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
 import { UNDO_POLICY } from './retries.js';
+import type { Answers } from './settle-calls.js';
+import type { Bodies } from './step-bodies.js';
 import { listWrappedErrors } from './stored-errors.js';
-import { isSuspension, UnansweredSteps } from './unanswered.js';
+import { isSuspension, UnansweredSteps } from './unsettled-calls.js';
 
 /**
  * How long a replay may take to reach a step, once the handler seems to have gone as far as it can.

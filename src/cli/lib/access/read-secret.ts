@@ -1,0 +1,48 @@
+import { isUtf8 } from 'node:buffer';
+import { createInterface } from 'node:readline';
+import { MAX_SECRET_BYTES } from '../../../model/secret.js';
+import { UsageError } from '../../../terminal/exit.js';
+
+/** Reads a value from stdin or, on a terminal, from a prompt without echo. Throws UsageError. */
+export async function readSecret(name: string): Promise<string> {
+  const value = process.stdin.isTTY ? await prompt(name) : await readPipe();
+  // The usual cause is a command before the pipe that has failed.
+  if (value === '') throw new UsageError(`no value was given for ${name}: nothing was changed`);
+  return value;
+}
+
+async function readPipe(): Promise<string> {
+  let bytes = Buffer.alloc(0);
+  for await (const chunk of process.stdin) {
+    bytes = Buffer.concat([bytes, chunk]);
+    if (bytes.length > MAX_SECRET_BYTES + '\r\n'.length)
+      throw new UsageError(`a secret may have at most ${MAX_SECRET_BYTES} bytes`);
+  }
+
+  if (!isUtf8(bytes)) throw new UsageError('the value is not text: store it as base64');
+  // `echo` adds a newline, so that is removed from a single line. A text with several lines keeps
+  // its last newline, because a key of OpenSSH needs it.
+  return bytes.toString().replace(/^([^\n]*?)\r?\n$/, '$1');
+}
+
+async function prompt(name: string): Promise<string> {
+  // Readline turns off the terminal's echo. It has no output stream here, so it does not echo the
+  // input either.
+  const reader = createInterface({ input: process.stdin, terminal: true });
+  process.stderr.write(`Value of ${name} (hidden): `);
+
+  const lines: string[] = [];
+  // If several lines are pasted, they arrive in the same turn of the event loop. Closing only after
+  // that turn lets the check below see them.
+  reader.on('line', (line) => {
+    lines.push(line);
+    if (lines.length === 1) setImmediate(() => reader.close());
+  });
+  await new Promise((resolve) => reader.once('close', resolve));
+  process.stderr.write('\n');
+
+  const hasBegunSecondLine = lines.length === 1 && reader.line !== '';
+  if (lines.length > 1 || hasBegunSecondLine)
+    throw new UsageError('the prompt takes one line: give a longer value on stdin, with < FILE');
+  return lines[0] ?? '';
+}

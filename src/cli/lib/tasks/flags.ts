@@ -1,0 +1,230 @@
+/**
+ * The flags that describe a task. The flags for its options are derived from the rows of
+ * model/options/.
+ */
+import type { Command } from 'commander';
+import type { Inputs } from '../../../model/options/option.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.js';
+import { REQUEST_ROWS } from '../../../model/options/task.js';
+import { CONDITIONS } from '../../../model/task.js';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
+import { UsageError } from '../../../terminal/exit.js';
+import { collect } from '../command.js';
+import {
+  addFlags,
+  type Flag,
+  type FlagValues,
+  listFlags,
+  parseFlags,
+  rejectFlags,
+} from '../flags/from-options.js';
+import { parseId, parseInteger, parseJson, parsePair } from '../flags/parse.js';
+
+/** The values of the flags that describe a task. */
+export interface TaskFlags extends FlagValues {
+  id?: string;
+  handler?: string;
+  input?: string;
+  image?: string;
+  dependsOn?: string[];
+  skipResults?: boolean;
+  array?: string;
+  inputs?: string;
+  matrix?: string[];
+  param?: string[];
+  maxParallel?: string;
+  failFast?: boolean;
+}
+
+const without = (flags: readonly Flag[], others: readonly Flag[]): Flag[] =>
+  flags.filter(({ name }) => !others.some((other) => other.name === name));
+const PROGRAM_FLAGS = listFlags(PROGRAM_ROWS);
+const ONLY_PROGRAM_FLAGS = without(PROGRAM_FLAGS, listFlags(CONTAINER_ROWS));
+const ONLY_CONTAINER_FLAGS = without(listFlags(CONTAINER_ROWS), PROGRAM_FLAGS);
+
+/** Adds the flags that describe a task. */
+export function addTaskOptions(command: Command): Command {
+  command
+    .option(
+      '--id <id>',
+      'an id of your choice. Submitting the same id again will not create a second task (default: a new UUID)',
+    )
+    .option('--handler <name>', 'run the handler with this name instead of a command')
+    .option('--input <json>', "the handler's input")
+    .option(
+      '--image <name>',
+      "run the command in a container of this image. If you give no command, the image's own command runs",
+    );
+  return addFlags(command, [...ONLY_CONTAINER_FLAGS, ...PROGRAM_FLAGS, ...listFlags(REQUEST_ROWS)])
+    .option(
+      '--depends-on <id[=condition]>',
+      'a task, workflow or array that must succeed before this task starts. To wait for another outcome, write ID=CONDITION, with a condition such as failed, finished or always; may be repeated',
+      collect,
+    )
+    .option('--skip-results', 'do not pass the results of the dependencies to the task')
+    .option(
+      '--array <from-to>',
+      'run the task once for each index in a range, such as 1-5000. Each element has the id ID:INDEX, and finds its index in QUORATE_ARRAY_INDEX',
+    )
+    .option('--inputs <json>', 'run the task once for each item of this JSON list, as an array')
+    .option(
+      '--matrix <name=values>',
+      'run the task once for each combination of values, as an array, such as NODE=20,22; may be repeated',
+      collect,
+    )
+    .option(
+      '--param <name=value>',
+      'a parameter of the workflow in --file; may be repeated',
+      collect,
+    )
+    .option(
+      '--max-parallel <n>',
+      'the maximum number of elements of the array that run at once (default: no limit)',
+    )
+    .option('--fail-fast', 'cancel the rest of the array or workflow as soon as one task fails');
+}
+
+/** The options of a task, without `run` and `id`. Also the defaults for the lines of --file. */
+export const taskDefaults = (flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> => ({
+  ...parseFlags(REQUEST_ROWS, flags),
+  ...parseWorkflowFlags(flags),
+  ...(flags.failFast && { failFast: true }),
+});
+
+/** Parses `ID` or `ID=CONDITION`. */
+function parseDependency(text: string, { skipResults }: TaskFlags) {
+  const [id = '', name = 'succeeded', ...rest] = text.split('=');
+  const on = CONDITIONS.find((condition) => condition === name);
+  if (rest.length > 0 || on === undefined)
+    throw new UsageError(
+      `--depends-on ${text}: expected ID, or ID= and one of ${CONDITIONS.join(', ')}`,
+    );
+  return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
+}
+
+/** Parses the flags that make a task depend on other tasks, or turn it into an array. */
+function parseWorkflowFlags(flags: TaskFlags): Pick<TaskRequest, 'dependsOn' | 'array'> {
+  if (flags.param !== undefined) throw new UsageError('--param goes with the --file of a workflow');
+  if (flags.dependsOn === undefined && flags.skipResults === true)
+    throw new UsageError('--skip-results goes with --depends-on ID');
+
+  const dependsOn = flags.dependsOn?.map((text) => parseDependency(text, flags));
+  const array = parseArray(flags);
+  return { ...(dependsOn && { dependsOn }), ...(array && { array }) };
+}
+
+/** Returns null if the task is not an array. */
+function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null {
+  const { array, inputs, matrix, maxParallel } = flags;
+  if (array === undefined && inputs === undefined && matrix === undefined) {
+    if (maxParallel === undefined) return null;
+    throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
+  }
+
+  const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array ?? '') ?? [];
+  if (array !== undefined && from === undefined)
+    throw new UsageError(`--array ${array}: expected FROM-TO, such as 1-5000`);
+
+  const lists = matrix?.map((text) => parsePair(text, '--matrix', 'expected NAME=VALUE'));
+  return {
+    ...(array !== undefined && { from: Number(from), to: Number(to) }),
+    ...(inputs !== undefined && { inputs: parseJson(inputs, '--inputs') as unknown[] }),
+    ...(lists && {
+      matrix: Object.fromEntries(lists.map(([name, values]) => [name, values.split(',')])),
+    }),
+    ...(maxParallel !== undefined && {
+      maxParallel: parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1),
+    }),
+  };
+}
+
+/**
+ * Throws UsageError for a flag that --file cannot take as a default, or for one of the flags named
+ * in `otherNames`. `place` tells the user where to set the value instead, such as `each line`.
+ */
+export function rejectSingleTaskFlags(
+  flags: TaskFlags,
+  otherNames: readonly string[],
+  place: string,
+): void {
+  const named = [...otherNames, 'handler', 'input', 'cwd', 'image'].map((key) => ({
+    name: `--${key}`,
+    key,
+  }));
+  rejectFlags(
+    [...named, ...ONLY_CONTAINER_FLAGS],
+    flags,
+    `is for one task: with --file, set it in ${place}`,
+  );
+}
+
+/** Defaults for programs and containers, but not for handlers. */
+export type CommandDefaults = Inputs<typeof PROGRAM_ROWS>;
+export const commandDefaults = (flags: TaskFlags): CommandDefaults =>
+  parseFlags(PROGRAM_ROWS, flags);
+
+export function withCommandDefaults(
+  run: TaskRequest['run'],
+  defaults: CommandDefaults,
+): TaskRequest['run'] {
+  // `run` may come from a file that has not been validated. The manager will report its mistakes.
+  if (run?.type !== 'exec' && run?.type !== 'container') return run;
+  const hasInvalidEnv = typeof (run.env ?? {}) !== 'object';
+  if (hasInvalidEnv) return run;
+
+  const { env, ...options } = defaults;
+  const applicable = Object.entries(options).filter(
+    ([name]) => run.type === 'exec' || name in CONTAINER_ROWS,
+  );
+  return { ...Object.fromEntries(applicable), ...run, ...(env && { env: { ...env, ...run.env } }) };
+}
+
+function parseRun(
+  flags: TaskFlags,
+  argv: readonly string[],
+  commandName: string,
+): TaskRequest['run'] {
+  const { image, handler, input } = flags;
+  if (image === undefined)
+    rejectFlags(ONLY_CONTAINER_FLAGS, flags, 'is for containers: name an --image');
+
+  if (handler !== undefined) {
+    if (image !== undefined)
+      throw new UsageError('both --image and --handler were given: name one of them');
+    if (argv.length > 0)
+      throw new UsageError(
+        `both --handler ${handler} and the command ${JSON.stringify(argv[0])} were given: name one of them`,
+      );
+    rejectFlags(PROGRAM_FLAGS, flags, 'is for commands: a handler gets what it needs in --input');
+    return {
+      type: 'handler',
+      name: parseId(handler, '--handler'),
+      ...(input !== undefined && { input: parseJson(input, '--input') }),
+    };
+  }
+
+  if (input !== undefined) throw new UsageError('--input is for handlers: name one with --handler');
+  if (image !== undefined) {
+    rejectFlags(ONLY_PROGRAM_FLAGS, flags, 'is for commands without --image');
+    const command = argv.length > 0 ? { command: argv } : {};
+    return { type: 'container', image, ...command, ...parseFlags(CONTAINER_ROWS, flags) };
+  }
+
+  if (argv.length === 0)
+    throw new UsageError(
+      `nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,
+    );
+  return { type: 'exec', argv, ...commandDefaults(flags) };
+}
+
+/** Builds a task from its flags and arguments. Calls `newId` only if there is no --id. */
+export const buildTaskRequest = (
+  flags: TaskFlags,
+  argv: readonly string[],
+  newId: () => string,
+  commandName = 'submit',
+): TaskRequest & { id: string } => ({
+  id: flags.id === undefined ? newId() : parseId(flags.id, '--id'),
+  run: parseRun(flags, argv, commandName),
+  ...taskDefaults(flags),
+});

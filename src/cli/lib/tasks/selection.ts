@@ -1,0 +1,246 @@
+/**
+ * The common part of the commands `cancel`, `retry`, `update` and `delete`.
+ *
+ * The user either names tasks by their ids, or selects them with flags such as `--state failed`.
+ * Named tasks are changed one by one, with a line of output for each. Selected tasks are changed by
+ * the leader if the action has `actOnAll`. Otherwise this process lists them, and changes each
+ * task.
+ */
+import type { Command } from 'commander';
+import type { Client } from '../../../client/client.js';
+import type { BulkFilter, BulkResult } from '../../../client/tasks/bulk.js';
+import { pluralize } from '../../../model/text/counts.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import { EXIT, ExitError, formatError, UsageError } from '../../../terminal/exit.js';
+import {
+  continueOnOutputError,
+  formatCount,
+  print,
+  printJson,
+  printResult,
+  printStderr,
+} from '../../../terminal/output.js';
+import { clusterNowMs } from '../cluster-clock.js';
+import {
+  CHANGES_STAY,
+  type ClusterFlags,
+  createClusterCommand,
+  forEachConcurrently,
+  forEachId,
+  withClient,
+} from '../command.js';
+import { parseId } from '../flags/parse.js';
+import { formatTaskTable } from '../text/describe.js';
+import { ProgressBar } from '../text/progress-bar.js';
+import {
+  addFilterOptions,
+  checkFilter,
+  type Filter,
+  type FilterFlags,
+  resolveFilter,
+  search,
+} from './filter.js';
+
+export interface SelectionFlags extends ClusterFlags, FilterFlags {
+  dryRun?: boolean;
+}
+
+/** What a command such as `retry` or `cancel` does with each task. */
+export interface TaskAction<Flags extends SelectionFlags> {
+  readonly name: string;
+  readonly description: string;
+  /** The values of --state. */
+  readonly states: readonly TaskView['state'][];
+  /** The participle for messages, such as `cancelled`. */
+  readonly done: string;
+  /** Example flags, for the help. */
+  readonly example: string;
+  /** Lets the leader change all tasks that match. Without it, `act` is called for each. */
+  readonly actOnAll?: (
+    client: Client,
+    filter: BulkFilter,
+    flags: Flags,
+    onProgress: (progress: BulkResult) => void,
+  ) => Promise<BulkResult>;
+  /**
+   * For `--dry-run`: asks the leader which of the matching tasks `actOnAll` would leave out.
+   * Returns null if the caller may not ask that.
+   */
+  readonly preview?: (
+    client: Client,
+    filter: BulkFilter,
+    flags: Flags,
+  ) => Promise<BulkResult | null>;
+  /** Called with all given ids, before `act` is called for each. */
+  readonly prepare?: (client: Client, taskIds: string[], flags: Flags) => Promise<void>;
+  readonly act: (client: Client, taskId: string, flags: Flags) => Promise<TaskView>;
+  /** The output line for a task. */
+  readonly line: (task: TaskView) => string;
+}
+
+/** How many errors are printed. Further ones are only counted. */
+const MAX_ERRORS_SHOWN = 20;
+
+/** Creates a command for the given tasks, or for all that match its flags. */
+export const createBulkCommand = <Flags extends SelectionFlags>(
+  action: TaskAction<Flags>,
+): Command =>
+  addFilterOptions(createClusterCommand(action.name, action.description), action.states)
+    .argument('[id...]', 'the tasks')
+    .option('--dry-run', `only list what would be ${action.done}`)
+    .addHelpText(
+      'after',
+      `\nExamples:\n  quorate ${action.name} 019...\n  quorate ${action.name} ${action.example} --dry-run`,
+    )
+    .action(async (taskIds: string[], flags: Flags) => {
+      const hasFilter = checkFilter(flags);
+      if (taskIds.length > 0 && hasFilter)
+        throw new UsageError('give either task ids or flags that select tasks, not both');
+      if (taskIds.length === 0 && flags.state === undefined)
+        throw new UsageError(
+          `no task to be ${action.done}: give task ids, or select tasks with --state and any other flags, as in ${action.example}`,
+        );
+
+      const requested = taskIds.map((id) => parseId(id, 'task'));
+      await withClient(flags, async (client) => {
+        if (!hasFilter) return applyToIds(client, requested, action, flags);
+
+        const filter = await resolveFilter(client, flags);
+        await applyToMatches(client, filter, action, flags);
+      });
+    });
+
+async function applyToIds<Flags extends SelectionFlags>(
+  client: Client,
+  taskIds: string[],
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<void> {
+  if (flags.dryRun === true) {
+    const tasks = await Promise.all(taskIds.map((id) => client.getTask(id)));
+    return printDryRun(tasks, action.done, flags);
+  }
+
+  continueOnOutputError(CHANGES_STAY);
+  await action.prepare?.(client, taskIds, flags);
+  await forEachId(taskIds, async (taskId) => {
+    const task = await action.act(client, taskId, flags);
+    printResult(flags, task, action.line);
+  });
+}
+
+/** Applies the action to all tasks that match, and returns their number. */
+export async function applyToMatches<Flags extends SelectionFlags>(
+  client: Client,
+  filter: Filter,
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<number> {
+  const { actOnAll, done } = action;
+  if (flags.dryRun === true) {
+    const tasks = await findTasks(client, filter, { withInputs: true });
+    const preview = await action.preview?.(client, filter, flags);
+    const leftOut = new Set(preview?.leftOut);
+
+    printRejections(preview?.rejected ?? []);
+    printDryRun(
+      tasks.filter(({ id }) => !leftOut.has(id)),
+      done,
+      flags,
+    );
+    if (leftOut.size > 0) printStderr(`${pluralize(leftOut.size, 'task')} would be left out`);
+    return tasks.length;
+  }
+  if (actOnAll !== undefined)
+    return followBulk(done, flags, (onProgress) => actOnAll(client, filter, flags, onProgress));
+
+  const tasks = await findTasks(client, filter, { withInputs: false });
+  continueOnOutputError(CHANGES_STAY);
+  await applyToEach(client, tasks, action, flags);
+  return tasks.length;
+}
+
+async function findTasks(
+  client: Client,
+  filter: Filter,
+  { withInputs }: { readonly withInputs: boolean },
+): Promise<TaskView[]> {
+  const found: TaskView[] = [];
+  // All tasks are held in memory, so their results and inputs, which can be large, are dropped.
+  for await (const task of search(client, { ...filter, order: 'oldest' }))
+    found.push({ ...task, result: null, run: withInputs ? task.run : null });
+  return found;
+}
+
+function printDryRun(tasks: readonly TaskView[], done: string, flags: SelectionFlags): void {
+  if (flags.json === true) for (const task of tasks) printJson(task);
+  else if (tasks.length > 0) print(formatTaskTable(tasks, clusterNowMs()));
+  printStderr(`${pluralize(tasks.length, 'task')} would be ${done}`);
+}
+
+/** Shows the progress and the result of a change in the leader, and returns its number of tasks. */
+async function followBulk(
+  done: string,
+  flags: SelectionFlags,
+  change: (onProgress: (progress: BulkResult) => void) => Promise<BulkResult>,
+): Promise<number> {
+  continueOnOutputError(CHANGES_STAY);
+  let latest: BulkResult;
+  // The bar is created with the first response. Until then, the client itself reports what it is
+  // waiting for.
+  let bar: ProgressBar | undefined;
+  const result = await change((progress) => {
+    latest = progress;
+    bar ??= new ProgressBar(done, () =>
+      toProgress(latest.changed, latest.total, latest.rejectedCount),
+    );
+  }).finally(() => bar?.stop());
+
+  printRejections(result.rejected);
+  const rejected = result.rejected.map(({ id, error }) => ({
+    id,
+    code: error.code,
+    detail: error.message,
+  }));
+  if (flags.json === true) printJson({ ...result, rejected });
+  printSummaryAndFailIfRejected(done, result.changed, result.rejectedCount);
+  return result.total;
+}
+
+function printRejections(rejected: BulkResult['rejected']): void {
+  for (const { error } of rejected.slice(0, MAX_ERRORS_SHOWN)) printStderr(formatError(error));
+}
+
+const toProgress = (changed: number, total: number, rejected: number) => ({
+  done: changed,
+  total,
+  note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
+});
+
+function printSummaryAndFailIfRejected(done: string, changed: number, rejected: number): void {
+  printStderr(`${pluralize(changed, 'task')} ${done}, ${formatCount(rejected)} rejected`);
+  if (rejected > 0) throw new ExitError(EXIT.failed);
+}
+
+async function applyToEach<Flags extends SelectionFlags>(
+  client: Client,
+  tasks: readonly TaskView[],
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<void> {
+  let changed = 0;
+  let rejected = 0;
+  const bar = new ProgressBar(action.done, () => toProgress(changed, tasks.length, rejected));
+
+  await forEachConcurrently(tasks, async (task) => {
+    try {
+      const changedTask = await action.act(client, task.id, flags);
+      changed += 1;
+      if (flags.json === true) printJson(changedTask);
+    } catch (error) {
+      rejected += 1;
+      if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
+    }
+  }).finally(() => bar.stop());
+  printSummaryAndFailIfRejected(action.done, changed, rejected);
+}

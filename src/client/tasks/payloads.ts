@@ -1,0 +1,40 @@
+/* Replaces the inputs of tasks by their payloads, which is the serialized form that is sent. */
+
+import type { SerializedValue } from '../../model/tasks/payload.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { encodeValue } from '../../shared/payload.js';
+
+/**
+ * Serializes the inputs of a handler. PERF: doing this early lets the garbage collector free the
+ * input objects at once. Otherwise each collection would copy them until the response has arrived.
+ */
+export function withPayload(task: TaskRequest): TaskRequest {
+  if (task?.run?.type !== 'handler') return task;
+  const { input, ...run } = task.run;
+  try {
+    if (input != null && run.payload === undefined)
+      return { ...task, run: Object.assign(run, { payload: serialize(input) }) };
+    if (task.array?.inputs === undefined) return task;
+    const { inputs, ...array } = task.array;
+    return { ...task, array: { ...array, payloads: inputs.map(serialize) } };
+  } catch {
+    // Leave the task as it is. The error will be reported when the request is sent.
+    return task;
+  }
+}
+
+const serialize = (input: unknown): SerializedValue => encodeValue(input) ?? 'null';
+
+/** The usual size of a handler's task without its input. */
+const OPTIONS_BYTES = 256;
+
+/** The approximate size in a request of a task that has passed `withPayload`. */
+export function estimateBytes(task: TaskRequest): number {
+  try {
+    if (task.run.type !== 'handler' || task.array !== undefined) return JSON.stringify(task).length;
+    const { payload = '' } = task.run;
+    return OPTIONS_BYTES + (typeof payload === 'string' ? payload : payload.data).length;
+  } catch {
+    return OPTIONS_BYTES;
+  }
+}

@@ -1,0 +1,26 @@
+/*
+ * Several callers can share one task: a submit with an existing id or unique key *joins* that task.
+ * If one caller of `run` gives up, it must not cancel a task that others still wait for. So each
+ * such submit has a `callerId`, with which the managers tell the callers apart.
+ */
+
+import type { SubmitResult, TaskRequest, TaskView } from '../../protocol/schemas/tasks.js';
+
+/** The options with which a caller who gives up cancels its task. */
+export interface GiveUpOptions {
+  readonly unlessJoined: true;
+}
+
+/** Says how a caller who gives up may cancel its task. Returns null if the task must go on. */
+export function getGiveUpOptions(
+  { unique }: Pick<TaskRequest, 'unique'>,
+  { isCreator }: Pick<SubmitResult, 'isCreator'>,
+): GiveUpOptions | null {
+  // A `coalesce` task must go on, because it also does the work of the tasks that it has replaced.
+  if (typeof unique === 'object' && unique?.onConflict === 'coalesce') return null;
+  return isCreator ? { unlessJoined: true } : null;
+}
+
+/** If this task was replaced by coalescing, returns the id of its replacement. Otherwise null. */
+export const getSuccessor = ({ state, unique, replacedBy }: TaskView): string | null =>
+  state === 'cancelled' && unique?.onConflict === 'coalesce' ? replacedBy : null;

@@ -1,0 +1,35 @@
+import type { Transport } from '../../protocol/transport.js';
+import { createTrust } from '../access/trust.js';
+import { type Download, HttpTransport, type HttpTransportOptions } from './transport.js';
+
+export type { HttpTransportOptions };
+
+const createTransport = (options: HttpTransportOptions): HttpTransport =>
+  new HttpTransport(
+    options,
+    (signal) =>
+      options.trust ?? createTrust(options.token, signal, options.redirect, { isBackground: true }),
+  );
+
+/** Creates a keep-alive HTTP/1.1 Transport. Idle connections do not keep the process running. */
+export function createHttpTransport(
+  options: HttpTransportOptions = {},
+): Required<Transport> & Pick<HttpTransport, 'reconnect' | 'setToken'> {
+  return createTransport(options);
+}
+
+/** Streams a large response on its own connection. Fails after `silenceMs` idle. Never rejects. */
+export function download(
+  address: string,
+  name: 'getBackup',
+  silenceMs: number,
+  options: HttpTransportOptions = {},
+  query: { readonly id?: string } = {},
+): Promise<Download> {
+  return createTransport(options).download(
+    address,
+    name,
+    { params: {}, query, body: null },
+    silenceMs,
+  );
+}

@@ -1,0 +1,56 @@
+/*
+ * Decides whether a part of a manifest (manifest-parts.ts) may be stored, without changing the
+ * state. The API runs these checks before it proposes the manifest, and `applyManifest` runs them
+ * again.
+ */
+
+import type { ManifestPart, Outcome, Rejection } from '../../../model/command.js';
+import { getVolumeOwners } from '../../queries/deployments/applications.js';
+import type { CheckContext } from '../../state/usage.js';
+import { checkQueueSettings } from '../queues/settings.js';
+import { checkScheduleUpsert } from '../schedules/schedules.js';
+import { checkService } from '../services/services.js';
+import { isAlreadyStored, type Manifest } from './manifest-parts.js';
+import { checkOwners, checkSameFile } from './owners.js';
+
+/** `checkPermission` of table.ts. It is passed in, because importing it would create a cycle. */
+export type PermissionCheck = (context: CheckContext, part: ManifestPart) => Rejection | null;
+
+/**
+ * Returns a function that must be called once for each part, in order. The function adds up what
+ * the parts need, so if the state has room for one more service, it will reject the second.
+ */
+export function createPartCheck(
+  reader: CheckContext,
+  manifest: Manifest,
+  checkPermission: PermissionCheck,
+): (part: ManifestPart) => Rejection | null {
+  const context = { ...reader, planned: { bytes: 0, queues: 0, services: 0 } };
+  const volumeOwners = getVolumeOwners(reader.state);
+
+  return (part) =>
+    checkPermission(context, part) ??
+    checkOwners(context.state, manifest, part, volumeOwners) ??
+    (checkDefinition(context, manifest, part) as Rejection | null);
+}
+
+/** Returns why a new or changed definition cannot be stored, or null. */
+function checkDefinition(
+  context: CheckContext,
+  manifest: Manifest,
+  part: ManifestPart,
+): Outcome | null {
+  if (isAlreadyStored(context, part)) return null;
+
+  switch (part.type) {
+    case 'upsertQueue':
+      return checkQueueSettings(context, part);
+    case 'upsertService':
+      return checkSameFile(context.state, manifest, part) ?? checkService(context, part);
+    case 'upsertSchedule':
+      return checkScheduleUpsert(context, part);
+    case 'removeService':
+    case 'removeSchedule':
+      return null;
+  }
+}

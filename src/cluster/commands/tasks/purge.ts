@@ -1,0 +1,334 @@
+/*
+ * Deletes finished tasks. Each finished task has a *slot* in the store (state/tasks/finished.ts),
+ * and deleting the task leaves a *tombstone* there. The tombstone keeps as little as it can:
+ *
+ * - The whole task, if a retry of its workflow may run the task again.
+ * - A *digest* with the outcome and result, if a dependent or a workflow needs those. In a digest,
+ *   a hash replaces the caller's data.
+ * - A digest without the outcome, during the *retry window*. A client whose response was lost may
+ *   repeat its submit for that long, and the task must not run twice.
+ * - Otherwise nothing.
+ *
+ * After its `heldUntil`, a later purge looks at the tombstone again.
+ */
+
+import type { Command, Outcome } from '../../../model/command.js';
+import type { TaskId } from '../../../model/ids.js';
+import {
+  type FullSpec,
+  type FullTask,
+  NEW_STATUS,
+  NO_INPUT,
+  TASK_OPTIONS,
+  type Task,
+  type TaskLinks,
+} from '../../../model/task.js';
+import { EVENT_KINDS, isJob } from '../../../model/tasks/kind.js';
+import { createTask, withOptions } from '../../../model/tasks/spec.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { isComplete, workflowOf } from '../../../model/workflow.js';
+import { sortedStrings } from '../../codec/json.js';
+import { holdsTask } from '../../codec/records.js';
+import type { Reader } from '../../queries/workflows/workflows.js';
+import { getEventQueues } from '../../state/events/recorder.js';
+import { isKeptByHalt, removeHalt } from '../../state/queues/group-halts.js';
+import type { ApplyContext, ClusterState } from '../../state/state.js';
+import {
+  findCachedSlot,
+  findRemains,
+  findSlot,
+  listSlots,
+  Slot,
+  type Tombstone,
+} from '../../state/tasks/finished.js';
+import { deletePayload, payloadsOf } from '../../state/tasks/payloads.js';
+import { hashString } from '../../state/util/id-hash.js';
+
+const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
+/** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
+const MAX_LIST_MS = 600_000;
+
+/**
+ * Purges all slots up to the number `upTo`, and those in `seqs`. Tasks that a halted group needs
+ * for its retry are left out.
+ */
+export function purgeTasks(
+  context: ApplyContext,
+  { upTo, seqs = [], retryWindowMs = 0 }: Extract<Command, { type: 'purge' }>,
+): Outcome {
+  const { queues } = context.state;
+  const slots = listSlots(context, upTo, seqs).filter((slot) => !isKeptByHalt(queues, slot));
+  clearSlots(context.state, slots, retryWindowMs, new Needs(context));
+  return { code: 'ok', revision: context.index };
+}
+
+export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: number): Outcome {
+  const { state, index, lookup } = context;
+  const unfinished = state.tasks.get(id);
+  if (unfinished !== undefined)
+    return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
+  const slot = findSlot(state.finished, id, lookup);
+  if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
+
+  const task = slot.getTask();
+  state.recorder.record(
+    EVENT_KINDS[task.options.kind],
+    id,
+    task.status.state,
+    null,
+    getEventQueues(task),
+  );
+
+  removeHalt(state.queues, id);
+  if (task.status.state !== 'succeeded') state.uniqueKeys.dropRetained(task);
+  clearSlots(state, [slot], retryWindowMs, new Needs(context, { keepsInputs: false }));
+  return { code: 'ok', revision: index };
+}
+
+/** Removes the record of a finished task that is about to run again. */
+export function markRetried(context: ApplyContext, task: Task): void {
+  const { state: outcome } = task.status;
+  const { state } = context;
+  const slot = findCachedSlot(context, task.id) as Slot;
+  if (!slot.isDeleted && isJob(task.options)) state.counts[outcome]--;
+  if (typeof task.status.result?.payload === 'object')
+    deletePayload(state, task.status.result.payload.id);
+
+  const tombstone: Tombstone = {
+    state: 'retried',
+    heldUntil: state.nowMs + MAX_LIST_MS,
+    task: null,
+  };
+  Slot.replace(state.finished, [[slot, tombstone]]);
+}
+
+/** Decides about every slot before it changes any, because one task can need another. */
+function clearSlots(
+  state: ClusterState,
+  slots: readonly Slot[],
+  retryWindowMs: number,
+  needs: Needs,
+): void {
+  const { nowMs } = state;
+  const tombstones: [Slot, Tombstone][] = [];
+  for (const slot of slots) {
+    const tombstone = holdsTask(slot.state)
+      ? (needs.toNeededTombstone(slot, retryWindowMs) ??
+        toUnneededTombstone(slot, retryWindowMs, nowMs))
+      : reviseTombstone(slot, needs, nowMs);
+    if (tombstone !== null) tombstones.push([slot, tombstone]);
+  }
+
+  for (const [slot, tombstone] of tombstones) releaseSlot(state, slot, tombstone);
+  Slot.replace(state.finished, tombstones);
+}
+
+/** Removes from the rest of the state what the slot has and its new tombstone does not keep. */
+function releaseSlot(state: ClusterState, slot: Slot, { task }: Tombstone): void {
+  // The payloads and the history of a retried task now belong to its next run.
+  if (slot.state === 'retried') return;
+  const { counts, graph } = state;
+  if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
+
+  // An *early end* records that a task has finished before its own dependencies. Only dependents
+  // need that, and no new task can depend on a task whose outcome is forgotten.
+  const keepsOutcome = Boolean(task?.status.finishedSeq);
+  if (graph.earlyEnds.size > 0 && !keepsOutcome) graph.removeEarlyEnd(slot.id);
+  if (slot.mayHavePayloads) deleteUnkeptRecords(state, slot.getTask(), task);
+}
+
+/** Large inputs and results (payloads) and histories have records of their own. */
+function deleteUnkeptRecords(
+  state: ClusterState,
+  purged: FullTask,
+  remains: Tombstone['task'],
+): void {
+  const kept = remains === null ? [] : payloadsOf(remains).map(({ id }) => id);
+  for (const { id } of payloadsOf(purged)) if (!kept.includes(id)) deletePayload(state, id);
+
+  const { history } = purged.status;
+  if (history !== null && !remains?.status.history) state.histories.drop(history);
+}
+
+/**
+ * The tombstone of a task that nothing needs any more. Within the retry window, the tombstone keeps
+ * a digest of the task, so that a repeated submit is recognized.
+ */
+function toUnneededTombstone(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): Tombstone {
+  // PERF: old tasks need no decoding.
+  if (slot.finishedAt + retryWindowMs <= nowMs) return EMPTY;
+  const purged = slot.getTask();
+  const heldUntil = purged.submitted.at + retryWindowMs;
+  if (heldUntil <= nowMs) return EMPTY;
+  return { state: 'deleted', heldUntil, task: withoutOutcome(digestTask(purged)) };
+}
+
+/**
+ * Reviews a slot that already has a tombstone. Returns the new tombstone, or null for no change.
+ */
+function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombstone | null {
+  if (slot.heldUntil <= nowMs) return needs.toNeededTombstone(slot, 0) ?? EMPTY;
+  if (!needs.hasUnusedPayload(slot)) return null;
+
+  const kept = slot.getTask();
+  // Only a member's tombstone can still have the whole spec. Other tombstones hold a digest, and
+  // digesting that again would change its hash.
+  const task = kept.own.links && !kept.own.links.isDigest ? digestTask(kept) : kept;
+  const rest = needs.isDependency(task.id) ? task : withoutOutcome(task);
+  return { state: 'deleted', heldUntil: slot.heldUntil, task: rest };
+}
+
+/** Bounds on the time until a kept tombstone is checked again, which grows with its age. */
+const MIN_HOLD_MS = 60_000;
+const MAX_HOLD_MS = 3_600_000;
+
+/**
+ * `since` is the revision at which the workflow was submitted. With `rerunsSuccesses`, its retry
+ * may also run members that have succeeded.
+ */
+type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolean };
+
+/**
+ * Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md).
+ */
+export class Needs {
+  readonly #context: Reader;
+  readonly #keepsInputs: boolean;
+  /** Caches `#findNeededWorkflow`. Null means that the workflow no longer needs its members. */
+  readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
+
+  /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */
+  constructor(context: Reader, { keepsInputs = true } = {}) {
+    this.#context = context;
+    this.#keepsInputs = keepsInputs;
+  }
+
+  /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
+  toNeededTombstone(slot: Slot, retryWindowMs: number): Tombstone | null {
+    const { nowMs } = this.#context.state;
+    const isDependency = this.isDependency(slot.id);
+    // PERF: other tasks need no decoding.
+    if (slot.state === 'retried' || (!isDependency && !slot.isMember)) return null;
+
+    const task = slot.getTask();
+    const workflow = this.#findNeededParent(task);
+    const isPartOfNeededWork = workflow !== null || this.#isNeededByOwner(task);
+    const isNeeded = isDependency || isPartOfNeededWork;
+    if (task.status.finishedAt === null || !isNeeded) return null;
+
+    const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
+    const staysAsItIs = slot.isDeleted || (isPartOfNeededWork && this.#keepsInputs && mayRerun);
+    const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
+    return {
+      state: 'deleted',
+      heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
+      task: staysAsItIs ? task : digestTask(task),
+    };
+  }
+
+  isDependency(id: TaskId): boolean {
+    const { targets } = this.#context.state.graph;
+    return targets.size > 0 && targets.has(id);
+  }
+
+  /**
+   * Whether the tombstone has kept an input or result as a payload, which nothing needs any more.
+   */
+  hasUnusedPayload(slot: Slot): boolean {
+    if (!slot.isDeleted || !slot.mayHavePayloads) return false;
+    const task = slot.getTask();
+    const hasUnusedResult =
+      typeof task.status.result?.payload === 'object' && !this.isDependency(task.id);
+    const hasInput = typeof task.input !== 'string' || task.status.history !== null;
+    return (hasInput || hasUnusedResult) && this.#findNeededParent(task) === null;
+  }
+
+  /**
+   * Whether this is the workflow of a task's children, and that task is unfinished or can be
+   * retried.
+   */
+  #isNeededByOwner({ submitted, own: { links } }: Task): boolean {
+    const { state } = this.#context;
+    const owner =
+      links?.owner && (state.tasks.get(links.owner) ?? findRemains(this.#context, links.owner));
+    if (!owner || owner.status.state === 'succeeded') return false;
+    return owner.status.history !== null && submitted.revision >= owner.status.history.since;
+  }
+
+  #findNeededParent(task: Task): NeededWorkflow | null {
+    const id = task.own.links?.parent;
+    if (id === undefined) return null;
+    if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeededWorkflow(id));
+    // Compare revisions, because a later workflow may have reused the id of this task's parent.
+    const workflow = this.#workflows.get(id) ?? null;
+    return workflow !== null && task.submitted.revision >= workflow.since ? workflow : null;
+  }
+
+  /** A workflow needs its members while it is unfinished, can be retried, or is needed itself. */
+  #findNeededWorkflow(id: TaskId): NeededWorkflow | null {
+    const { state, lookup } = this.#context;
+    const slot = findSlot(state.finished, id, lookup);
+    const task = state.tasks.get(id) ?? slot?.getTask();
+    if (task?.options.kind !== 'workflow') return null;
+
+    const parent = this.#findNeededParent(task);
+    const mayStillRun = slot?.isDeleted !== true && !isComplete(task);
+    const isNeeded =
+      mayStillRun || state.graph.targets.has(id) || this.#isNeededByOwner(task) || parent !== null;
+    const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;
+    return isNeeded ? { since: task.submitted.revision, rerunsSuccesses } : null;
+  }
+}
+
+/**
+ * A workflow has no input that could hold the `hash`, so the hash is appended to `workflow.digest`.
+ */
+function digestLinks(links: TaskLinks, hash: string): TaskLinks {
+  if (links.workflow === undefined) return { ...links, isDigest: true };
+  const { template, members, inputs, matrix, parameters, ...workflow } = links.workflow;
+  return { ...links, workflow: { ...workflow, digest: workflow.digest + hash }, isDigest: true };
+}
+
+/** The spec with a hash in place of the caller's data. */
+export function digestSpec(spec: FullSpec): FullSpec {
+  const { labels, unique, links } = spec.own;
+  const hash = String(
+    hashRun(spec) ^ hashString(JSON.stringify([sortedStrings(labels), unique?.key])),
+  );
+  const digest = withOptions(spec, {
+    labels: TASK_OPTIONS.labels,
+    headers: TASK_OPTIONS.headers,
+    unique: null,
+    links: links && digestLinks(links, hash),
+  });
+
+  if (spec.run.type === 'workflow') return digest;
+  if (spec.run.type !== 'handler')
+    return { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null }, input: NO_INPUT };
+
+  // A payload's data will be gone when the submit is repeated, so only the type and the SHA-256
+  // that its sender declared can be compared.
+  const { input } = spec;
+  const inputHash = typeof input === 'string' ? hash : `"${hash} ${input.type} ${input.sha256}"`;
+  return { ...digest, input: inputHash };
+}
+
+const digestTask = (task: FullTask): FullTask =>
+  createTask(digestSpec(task), task.submitted, task.queuedSeq, {
+    ...task.status,
+    history: null,
+    logs: NEW_STATUS.logs,
+  });
+
+/**
+ * Keeps only what is needed to recognize a repeated submit. No new task can depend on the result.
+ */
+function withoutOutcome(digest: FullTask): FullTask {
+  const { state, original } = digest.status;
+  return createTask(digest, digest.submitted, 0, { ...NEW_STATUS, state, original });
+}
+
+function hashRun({ run, input }: FullSpec): number {
+  if (run.type !== 'handler') return hashString(JSON.stringify(run));
+  return typeof input === 'string' ? hashString(input) : 0;
+}

@@ -1,0 +1,92 @@
+/* Turns the record of a finished task back into a pending task, for a retry (retry.ts). */
+
+import { FIRST_PLACE, type LinkState, NO_RESULT, type Task } from '../../../model/task.js';
+import { withOptions } from '../../../model/tasks/spec.js';
+import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../../model/workflow.js';
+import { withCorrection } from '../../state/clock-corrections.js';
+import { removeHalt } from '../../state/queues/group-halts.js';
+import { dequeue } from '../../state/queues/waiting-tasks.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { readTexts } from '../../state/tasks/inputs-on-disk.js';
+import { findOwnHalt } from '../queues/group-halts.js';
+import { dropHistory, reopenHistory } from '../steps/manual-retry.js';
+import { beginUndoing, setForced, UNDO_REASON } from '../steps/undo.js';
+import { addTask } from './create.js';
+import { markRetried } from './purge.js';
+import {
+  findMissingDependency,
+  maySkipDependencies,
+  onlyUndoes,
+  passesKeyHolder,
+  type StepChoices,
+} from './retry-checks.js';
+
+/** A task that is only undone has no deadline, and waits for no dependency. */
+const UNDOING = { undoReason: UNDO_REASON, inProgress: true, begunPlace: FIRST_PLACE };
+
+/**
+ * Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work
+ * units. Those limit the work of one batch (end-tasks.ts). `changes` is added to the task's links.
+ */
+export function reopen(
+  context: ApplyContext,
+  finished: Task,
+  changes: LinkState,
+  choices: StepChoices,
+): number {
+  const { fresh, abortedSteps, cancelReason } = choices;
+  const { state } = context;
+  const { epoch, attempts, original, history, generation } = finished.status;
+  const { links } = finished.own;
+  // If the key's new holder waits for this very retry, the task runs without its unique key.
+  const unique = passesKeyHolder(state, finished) ? null : finished.own.unique;
+  const workflow = workflowOf(finished);
+  // A task that has halted its ordered group returns to its old place. 0 means the end of the
+  // group.
+  const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
+
+  const skipsDependencies =
+    (maySkipDependencies(context, finished, choices) &&
+      findMissingDependency(context, finished) !== null) ||
+    undefined;
+
+  removeHalt(state.queues, finished.id);
+  markRetried(context, finished);
+  state.graph.onRetried(finished);
+  for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
+  if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
+
+  // A member of a workflow takes its unique key only when its dependencies are met.
+  const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
+  // Load the task's input and labels, and apply any correction of the cluster's date to its dates.
+  const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
+    links:
+      links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey, skipsDependencies }),
+    unique,
+  });
+  const status = {
+    epoch,
+    attempts,
+    retriedAt: state.nowMs,
+    original,
+    history,
+    generation,
+    groupSeq,
+  };
+  addTask(context, spec, {
+    status: onlyUndoes(finished, choices) ? { ...status, ...UNDOING } : status,
+    submitted: finished.submitted,
+    previousState: finished.status.state,
+  });
+
+  const task = state.tasks.get(finished.id) as TaskEntry;
+  if (cancelReason !== undefined) {
+    dequeue(state.queues, task);
+    beginUndoing(context, task, 'cancelled', { ...NO_RESULT, error: cancelReason });
+    return 1;
+  }
+
+  if (fresh) dropHistory(context, task);
+  setForced(context, task, false);
+  return reopenHistory(context, task, abortedSteps);
+}

@@ -1,0 +1,226 @@
+/*
+ * The command `retry`. Suppose that a workflow runs build, test and deploy. The test fails, so the
+ * deploy never runs, and the workflow fails. A user now retries the test:
+ *
+ * 1. The test and its workflow are checked (retry-checks.ts). A refusal changes nothing.
+ * 2. The workflow and then the test are *reopened*: they become pending again under their old ids
+ *    (reopen.ts).
+ * 3. At the end of this batch, and in later batches if necessary, the workflow visits its other
+ *    members, and reopens the deploy (workflows/retry.ts).
+ *
+ * Automatic retries after a failed attempt are another matter, which `endAttempt` in finish.ts
+ * decides.
+ */
+
+import type { Outcome } from '../../../model/command.js';
+import type { TaskId } from '../../../model/ids.js';
+import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
+import type { Task } from '../../../model/task.js';
+import { getEnding, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.js';
+import { findChildren } from '../../queries/steps/history.js';
+import { findTask } from '../../queries/views.js';
+import { findTaskOrRemains } from '../../queries/workflows/workflows.js';
+import { dequeue } from '../../state/queues/waiting-tasks.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { changeHeader } from '../../state/steps/records.js';
+import { changeTask } from '../../state/tasks/change.js';
+import { findFinished } from '../../state/tasks/finished.js';
+import {
+  describeGivenUp,
+  findAncestorThatGaveUp,
+  findWorkflowToCheck,
+} from '../steps/abandoned-children.js';
+import { endChildren, endStepBackoff, isCancelled } from '../steps/waits.js';
+import { retryMembers, selectMembers } from '../workflows/retry.js';
+import { recheckJoins } from '../workflows/unique-keys.js';
+import { requeue } from './create.js';
+import { reopen } from './reopen.js';
+import {
+  checkKey,
+  checkOverlap,
+  checkRetry,
+  onlyUndoes,
+  rejected,
+  type StepChoices,
+} from './retry-checks.js';
+
+interface RetryChoices extends StepChoices {
+  /** Whether dependents run again even if they were allowed to go on after the task's failure. */
+  readonly dependents: boolean;
+  readonly unlessGivenUp?: boolean | undefined;
+}
+
+/**
+ * Retries a task on request.
+ *
+ * - A task in backoff may start at once.
+ * - A task that failed or was cancelled goes to the end of the queue, with all its attempts
+ *   available again. It keeps its id, its last attempts and the time of its submit. The tasks that
+ *   follow it in its workflow run again too.
+ * - A task that halts its group returns to its old place in that group.
+ * - A handler continues after its finished steps, unless `fresh` is set.
+ * - If the task's undoing has begun, only the rest of that undoing runs.
+ */
+export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoices): Outcome {
+  const { state, index } = context;
+  const { dependents, fresh, abortedSteps } = choices;
+  const unfinished = state.tasks.get(id);
+  // The task is about to end, which would defeat the retry. But an `undo` may be in a backoff.
+  const isBeingCancelled = unfinished?.status.cancelRequested && !hasUndoBegun(unfinished);
+  if (unfinished && (isBeingCancelled || unfinished.status.closing))
+    return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
+  if (fresh && findTask(state, id, context.lookup)?.options.kind === 'workflow')
+    return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
+
+  if (unfinished !== undefined) {
+    // If the request is repeated, the task has already been retried, and may have new checkpoints.
+    // Such a repeat must not be rejected.
+    const { retriedAt, history } = unfinished.status;
+    const isRepeat = state.nowMs - retriedAt < RETRY_GRACE_MS && retriedAt > 0;
+    if (fresh && history !== null && !isRepeat)
+      return rejected(id, 'it is unfinished, and keeps its checkpoints: cancel it first');
+    if (state.graph.workflows.get(id)?.record.stop != null)
+      return rejected(id, 'it is stopping its tasks: wait until it has finished');
+
+    retryMembers(context, id, 'failed', { dependents, abortedSteps });
+    endBackoff(context, unfinished);
+    return { code: 'ok', revision: index };
+  }
+
+  const finished = findFinished(state.finished, id, context.lookup);
+  if (finished === null) return { code: 'taskNotFound', taskId: id };
+  if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
+
+  // The leader has checked this too, but a parent may have given up on its child since then.
+  const toCheck = choices.unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
+  if (toCheck && findAncestorThatGaveUp(context, toCheck) !== null)
+    return rejected(id, describeGivenUp(id, null));
+
+  const rejection = reopenOnRequest(context, finished, choices);
+  if (rejection !== null) return rejection;
+  retryMembers(context, id, selectMembers(finished), { dependents, abortedSteps });
+  return { code: 'ok', revision: index };
+}
+
+/**
+ * Undoes a task that has ended without beginning its undoing, as after a `stepMismatch` or a forced
+ * cancel. Returns null if there is no such task.
+ */
+export function undoFinished(context: ApplyContext, id: TaskId, reason: string): Outcome | null {
+  const { state, lookup, index } = context;
+  const task = state.tasks.has(id) ? null : findFinished(state.finished, id, lookup);
+  if (task === null || getUndoState(task) !== 'outstanding' || hasUndoBegun(task)) return null;
+
+  const choices = { dependents: false, cancelReason: reason || 'cancellation was requested' };
+  return reopenOnRequest(context, task, choices) ?? { code: 'ok', revision: index };
+}
+
+/**
+ * Reopens the workflows that contain a task, and then the task. Returns null, or why nothing was
+ * changed.
+ */
+function reopenOnRequest(context: ApplyContext, task: Task, choices: RetryChoices): Outcome | null {
+  const { state } = context;
+  const { dependents } = choices;
+  const rejection =
+    checkKey(state, task) ??
+    checkOverlap(state, task) ??
+    checkRetry(context, task, { units: 0 }, choices);
+  if (rejection !== null) return rejection;
+
+  // An undoing cannot turn the task into a success, so its followers have nothing to repeat.
+  const isForUndo = choices.isForUndo || onlyUndoes(task, choices);
+  const parentRejection = reopenParent(context, task, { dependents, isForUndo });
+  if (parentRejection !== null) return parentRejection;
+  if (!isForUndo) retryFollowers(context, task, choices);
+
+  // After an allowed failure (`allowFailure`), the dependents that have succeeded do not run again.
+  const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
+  // `retriedSeq` gives the user some time to retry the task's failed dependencies too.
+  reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers }, choices);
+  const hasDependents = state.graph.targets.has(task.id);
+  // The dependents wait for this task again, which may close a cycle through a unique key.
+  if (hasDependents) recheckJoins(context, task.id);
+  return null;
+}
+
+/** Asks the task's workflow, if it has one, to visit the members that may follow the task. */
+function retryFollowers(
+  context: ApplyContext,
+  task: Task,
+  { dependents, abortedSteps }: RetryChoices,
+): void {
+  const workflowId = task.own.links?.parent;
+  if (!workflowId) return;
+  const workflow = context.state.graph.workflows.get(workflowId)?.spec;
+
+  if (workflow?.failFast && dependents) {
+    // Members that `failFast` has cancelled count as dependents of this task, wherever they are in
+    // the graph, because they too have ended because of this task.
+    retryMembers(context, workflowId, 'failed', { abortedSteps });
+  } else if (workflow?.names) {
+    // Followers come later in `names`. With `none`, no members but the followers are retried.
+    const name = task.id.slice(`${workflowId}:`.length);
+    retryMembers(context, workflowId, 'none', { fromIndex: workflow.names.indexOf(name) + 1 });
+  }
+}
+
+/**
+ * Retries the children for which a retried task waits. This happens only when the task runs again.
+ * Otherwise the children would bypass the task's unique key, its group and the `maxParallel` of its
+ * array.
+ */
+export function retryChildren(context: ApplyContext, task: TaskEntry): void {
+  const { histories, tasks } = context.state;
+  const abortedSteps = task.status.history?.abortedSteps ?? undefined;
+  changeHeader(context, task, { retriesChildren: false });
+
+  for (const wait of histories.listWaits(task.id)) {
+    const { workflowId: id } = wait;
+    if (id === null) continue;
+    const workflow = findChildren(context, task, id);
+    const needsRetry = workflow !== null && workflow.status.state !== 'succeeded';
+    if (needsRetry && !isCancelled(task, wait)) {
+      // Unlike `retryTask`, this also reopens a workflow that is kept only for its owner.
+      if (!tasks.has(id)) reopenOnRequest(context, workflow, { dependents: false });
+      if (!tasks.get(id)?.status.cancelRequested)
+        retryMembers(context, id, 'failed', { abortedSteps });
+    }
+    if (workflow === null || !tasks.has(id)) endChildren(context, id, workflow);
+  }
+}
+
+/** Makes sure that the task's workflow, if it has one, is unfinished. Returns null on success. */
+function reopenParent(context: ApplyContext, task: Task, choices: RetryChoices): Outcome | null {
+  const id = task.own.links?.parent;
+  if (id === undefined) return null;
+
+  const parent = findTaskOrRemains(context, id);
+  // A workflow that is younger than its member has only reused the id.
+  const wasDeleted =
+    parent === null ||
+    parent.submitted.revision > task.submitted.revision ||
+    parent.own.links?.isDigest === true;
+  if (wasDeleted) return rejected(task.id, `its workflow ${id} was deleted: submit that again`);
+
+  if (parent.status.state === 'succeeded' && task.status.state !== 'failed' && !choices.isForUndo)
+    return rejected(task.id, `its workflow ${id} has succeeded`);
+  if (parent.status.state !== 'pending') return reopenOnRequest(context, parent, choices);
+  return context.state.graph.workflows.get(id)?.record.stop === null
+    ? null
+    : rejected(task.id, `its workflow ${id} is stopping its tasks: wait until it has finished`);
+}
+
+/** Ends the backoffs of an unfinished task and of its steps early. */
+function endBackoff(context: ApplyContext, task: TaskEntry): void {
+  const { state } = context;
+  for (const wait of state.histories.listWaits(task.id)) {
+    if (wait.kind === 'backoff') endStepBackoff(context, task, wait);
+  }
+
+  if (task.status.state !== 'pending' || task.status.backoffUntil <= state.nowMs) return;
+  dequeue(state.queues, task);
+  changeTask(context, task, { backoffUntil: 0 });
+  state.recorder.recordTask(task);
+  requeue(context, task);
+}

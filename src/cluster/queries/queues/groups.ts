@@ -1,0 +1,79 @@
+/*
+ * Figures about the *groups* of a queue, such as one group for each customer. A group has one
+ * *lane* of due tasks for each scheduling class.
+ */
+
+import type { Task } from '../../../model/task.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { GroupEntry, QueueEntry } from '../../state/entries.js';
+import { dueSinceMs } from '../../state/queues/waiting-tasks.js';
+import type { ClusterState } from '../../state/state.js';
+
+/** The most due tasks of one group that are searched for its longest wait. */
+export const MAX_SEARCHED_TASKS = 1000;
+
+/**
+ * The longest wait among the group's due tasks, or 0. PERF: there is no index of waits by group, so
+ * this looks at only `maxTasks` tasks from the tops of the group's heaps, where the tasks with the
+ * earliest places are.
+ */
+export function findLongestWait(
+  { queues }: ClusterState,
+  { lanes }: GroupEntry,
+  nowMs: ClusterTime,
+  maxTasks = MAX_SEARCHED_TASKS,
+): number {
+  let oldestAt = nowMs;
+  const perLane = Math.ceil(maxTasks / lanes.size);
+  for (const { due } of lanes.values()) {
+    const { items } = due;
+    for (let index = Math.min(items.length, perLane) - 1; index >= 0; index--)
+      oldestAt = Math.min(oldestAt, dueSinceMs(queues, items[index] as Task));
+  }
+  return Math.round(nowMs - oldestAt);
+}
+
+/** `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
+const SAMPLE = { groups: 200, tasks: 16 };
+
+/**
+ * Among the named groups that their own limits or order hold back, the group with the longest wait.
+ */
+export function findMostHeldGroup(
+  state: ClusterState,
+  { heldGroups }: QueueEntry,
+  nowMs: ClusterTime,
+): GroupEntry | null {
+  let found: GroupEntry | null = null;
+  let longestMs = -1;
+  let visited = 0;
+  for (const group of heldGroups) {
+    if (group.pausedAt !== null) continue;
+    const waitMs = findLongestWait(state, group, nowMs, SAMPLE.tasks);
+    if (waitMs > longestMs && group.name !== '') {
+      found = group;
+      longestMs = waitMs;
+    }
+    visited++;
+    if (visited === SAMPLE.groups) break;
+  }
+  return found;
+}
+
+/**
+ * The tasks that count towards the concurrency of each of these groups. PERF: visits all running
+ * tasks.
+ */
+export function collectActiveTasks(
+  { nodes, revoked }: ClusterState,
+  groups: readonly GroupEntry[],
+): Map<GroupEntry | undefined, Task[]> {
+  const found = new Map<GroupEntry | undefined, Task[]>();
+  for (const group of groups) if (group.active > 0) found.set(group, []);
+  if (found.size === 0) return found;
+  // A revoked attempt has left its node, but still counts, because its code may be running.
+  for (const tasks of [revoked, ...Array.from(nodes.values(), ({ assigned }) => assigned)]) {
+    for (const task of tasks.values()) found.get(task.lane?.group)?.push(task);
+  }
+  return found;
+}

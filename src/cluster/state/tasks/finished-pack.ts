@@ -1,0 +1,228 @@
+/*
+ * A *pack* is one record with up to 64 finished tasks (finished.ts). Each task has a *slot*, which
+ * consists of one entry in each list of the pack's header, and one line of text with the encoded
+ * task. A slot is addressed by its `offset` in the pack. A line is decoded only when its task is
+ * needed.
+ */
+
+import type { TaskId } from '../../../model/ids.js';
+import type { FinishedState, FullTask } from '../../../model/task.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { asBuffer } from '../../codec/bytes.js';
+import { REFERENCE_MARK } from '../../codec/payload.js';
+import {
+  decodeFinishedHeader,
+  encodeFinishedPack,
+  type FinishedHeader,
+  holdsTask,
+  LINE_FEED,
+  type SlotState,
+} from '../../codec/records.js';
+import { decodeTask, encodeTask } from '../../codec/task-record.js';
+import { addHashes } from './pack-header.js';
+
+/** Limits of a pack. PERF: the whole record is read to find one task. */
+const FINISHED_PACK_TASKS = 64;
+const PACK_BYTES = 32 << 10;
+
+const NO_BYTES = Buffer.alloc(0);
+const SEPARATOR = Buffer.of(LINE_FEED);
+
+/**
+ * Searches encoded tasks for signs of a payload or a history. A user's text may match by chance.
+ */
+const hasReference = (lines: Buffer): boolean =>
+  lines.includes(REFERENCE_MARK) || lines.includes('"history":');
+
+/**
+ * What stays in the slot of a removed task. A `deleted` slot keeps the task without its data, a
+ * `retried` slot keeps only the header's entries, and an `empty` slot keeps nothing.
+ */
+export interface Tombstone {
+  readonly state: Exclude<SlotState, FinishedState>;
+  /** The slot does not expire before this time. */
+  readonly heldUntil: ClusterTime;
+  readonly task: FullTask | null;
+}
+
+/** The part of a pack's record that follows the header. */
+export function getLines(record: Uint8Array): Buffer {
+  const bytes = asBuffer(record);
+  return bytes.subarray(bytes.indexOf(LINE_FEED) + 1);
+}
+
+/** A pack of finished tasks in memory. Its tasks stay encoded. */
+export class FinishedPack {
+  readonly header: FinishedHeader;
+  /** The write that makes the pack's content durable, or Infinity until a write takes the pack. */
+  writeSeq = Number.POSITIVE_INFINITY;
+  /** The first `#length` bytes are the lines of the slots, separated by line feeds. */
+  #bytes: Buffer;
+  #length: number;
+  /** Caches `hasPayloads`. It is null if the lines have changed since the last search. */
+  #hasPayloads: boolean | null = null;
+
+  constructor(header: FinishedHeader, bytes: Buffer, length: number) {
+    this.header = header;
+    this.#bytes = bytes;
+    this.#length = length;
+  }
+
+  /** `first` is the number of the pack's first task, in the order in which tasks have finished. */
+  static create(first: number): FinishedPack {
+    return new FinishedPack(
+      {
+        first,
+        ids: [],
+        states: [],
+        kinds: [],
+        queues: [],
+        finishedAt: [],
+        heldUntil: [],
+        members: [],
+        hashes: [],
+        shortHashes: '',
+      },
+      // The last task may cross the limit, so the buffer has some spare room.
+      Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),
+      0,
+    );
+  }
+
+  /** Throws CodecError. */
+  static decode(record: Uint8Array): FinishedPack {
+    const lines = getLines(record);
+    return new FinishedPack(decodeFinishedHeader(record), lines, lines.length);
+  }
+
+  get full(): boolean {
+    return this.header.ids.length >= FINISHED_PACK_TASKS || this.#length >= PACK_BYTES;
+  }
+
+  /** Slots have consecutive numbers, so a pack cannot continue if the next pack has been deleted. */
+  accepts(finishedSeq: number): boolean {
+    return !this.full && finishedSeq === this.header.first + this.header.ids.length;
+  }
+
+  get lines(): Buffer {
+    return this.#bytes.subarray(0, this.#length);
+  }
+
+  /** False only if none of its tasks refers to a payload or a history. */
+  get hasPayloads(): boolean {
+    this.#hasPayloads ??= hasReference(this.lines);
+    return this.#hasPayloads;
+  }
+
+  /** Like `hasPayloads`, for a single slot. The result does not depend on the other slots. */
+  mayHavePayloads(offset: number): boolean {
+    if (!this.hasPayloads) return false;
+    const start = this.#findLineStart(offset);
+    return hasReference(this.#bytes.subarray(start, this.#findLineEnd(start)));
+  }
+
+  add(task: FullTask, queue: string, heldUntil: ClusterTime): void {
+    const { header } = this;
+    const line = header.ids.length === 0 ? encodeTask(task) : `\n${encodeTask(task)}`;
+    this.#append(line);
+
+    const parentOrOwner = task.own.links?.parent ?? task.own.links?.owner;
+    if (parentOrOwner) header.members.push(header.ids.length);
+    header.ids.push(task.id);
+    header.states.push(task.status.state as FinishedState);
+    header.kinds.push(task.options.kind);
+    header.queues.push(queue);
+    header.finishedAt.push(task.status.finishedAt as ClusterTime);
+    header.heldUntil.push(heldUntil);
+    addHashes(header, task);
+
+    // PERF: trim the buffer of a full pack, which stays in memory until it is written. V8 runs a
+    // major collection for each 64 MiB of long-lived buffers.
+    if (this.full && this.#length < PACK_BYTES) this.#bytes = Buffer.from(this.lines);
+  }
+
+  /** Decodes the task of a slot. The slot must hold a task, or be `deleted`. */
+  getTask(offset: number): FullTask {
+    const start = this.#findLineStart(offset);
+    return decodeTask(this.#bytes, start, this.#findLineEnd(start));
+  }
+
+  /** The tasks by offset. A slot gives null if it has no task, or if it is not wanted. */
+  getTasks(isWanted: (offset: number) => boolean = () => true): (FullTask | null)[] {
+    // PERF: the lines are scanned only once, and only up to the last wanted slot. The line with the
+    // number `line` begins at the byte `start`.
+    let start = 0;
+    let line = 0;
+    return this.header.states.map((state, offset) => {
+      if (!holdsTask(state) || !isWanted(offset)) return null;
+
+      for (; line < offset; line++) start = this.#findLineEnd(start) + 1;
+      const end = this.#findLineEnd(start);
+      const task = decodeTask(this.#bytes, start, end);
+      start = end + 1;
+      line++;
+      return task;
+    });
+  }
+
+  /** Replaces the slots at these offsets. A pack that becomes empty must not be used again. */
+  replace(tombstones: ReadonlyMap<number, Tombstone>): void {
+    const { header } = this;
+    for (const [offset, { state, heldUntil }] of tombstones) {
+      header.states[offset] = state;
+      header.heldUntil[offset] = heldUntil;
+      // Only a retried task can still be listed, so the others get a neutral kind and queue.
+      if (state !== 'retried') {
+        header.kinds[offset] = 'job';
+        header.queues[offset] = '';
+      }
+      if (state === 'empty') header.ids[offset] = '' as TaskId;
+    }
+    if (header.states.every((state) => state === 'empty')) return;
+
+    const isSearchable = header.states.some((state) => holdsTask(state) || state === 'retried');
+    if (!isSearchable) header.hashes.length = 0;
+
+    const lines = this.#splitLines();
+    for (const [offset, { task }] of tombstones)
+      lines[offset] = task === null ? NO_BYTES : Buffer.from(encodeTask(task));
+    this.#bytes = Buffer.concat(lines.flatMap((line) => [line, SEPARATOR]));
+    this.#length = this.#bytes.length - 1;
+    this.#hasPayloads = null;
+  }
+
+  encode(): Uint8Array {
+    return encodeFinishedPack(this.header, this.lines);
+  }
+
+  #append(line: string): void {
+    // A UTF-16 unit takes three bytes at most.
+    if (this.#length + 3 * line.length > this.#bytes.length) {
+      const needed = this.#length + Buffer.byteLength(line);
+      if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
+    }
+
+    this.#hasPayloads = null;
+    this.#length += this.#bytes.write(line, this.#length);
+  }
+
+  #splitLines(): Buffer[] {
+    let start = 0;
+    return this.header.ids.map(() => {
+      const line = this.#bytes.subarray(start, this.#findLineEnd(start));
+      start += line.length + 1;
+      return line;
+    });
+  }
+
+  #findLineStart(offset: number): number {
+    let start = 0;
+    for (let line = 0; line < offset; line++) start = this.#findLineEnd(start) + 1;
+    return start;
+  }
+
+  #findLineEnd(start: number): number {
+    const end = this.#bytes.indexOf(LINE_FEED, start);
+    return end < 0 ? this.#length : Math.min(end, this.#length);
+  }
+}

@@ -1,0 +1,479 @@
+/*
+ * Packs of finished tasks. Suppose that the cluster keeps a million results. They do not fit into
+ * the heap, but every submit must still find out whether its id was used before. So finished tasks
+ * are stored on disk in the order in which they finished, with up to 64 tasks in a *pack*. Memory
+ * holds only a summary of each pack, called its *head*, and an index from the hash of an id to the
+ * pack. Thanks to that index, a new id rarely needs a read from disk.
+ *
+ * A pack goes through three states:
+ *
+ * 1. Open: Newly finished tasks join the pack until it is full. Each write of the state stores the
+ *    pack as far as it has grown, and a restart continues it. So tasks share a pack even if they
+ *    finish hours apart.
+ * 2. Unflushed: The pack is closed, but its current content cannot be read from disk yet, so the
+ *    pack stays in memory.
+ * 3. Stored: The pack is read from disk when it is needed.
+ *
+ * Each task has a *slot*, which is numbered by the task's finishedSeq. Removing a task replaces its
+ * slot with a tombstone, and makes the pack unflushed again. A pack with nothing left in it is
+ * deleted.
+ *
+ * - The size of a pack is not part of the format, so the packs of two builds may begin at different
+ *   tasks. Their slots, however, are the same. Commands must therefore see only slots, and no
+ *   outcome may depend on where a pack begins or ends.
+ * - An id has at most one slot in the index. A `deleted` slot keeps the id taken, but a `retried`
+ *   or `empty` slot does not.
+ *
+ * Formats: docs/internals/state.md. Reasons: docs/decisions/state.md#packs.
+ */
+
+import type { TaskId } from '../../../model/ids.js';
+import { queueOf, toSchedulingQueue } from '../../../model/queue.js';
+import type { FinishedState, FullTask } from '../../../model/task.js';
+import type { TaskKind } from '../../../model/tasks/kind.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { countLeading } from '../../../model/util/binary-search.js';
+import { invariant } from '../../../model/util/invariant.js';
+import { addToSum, getOrCreate } from '../../../model/util/multimap.js';
+import {
+  type FinishedHeader,
+  finishedKey,
+  holdsTask,
+  type RecordChange,
+  type SlotState,
+} from '../../codec/records.js';
+import { FinishedIndex } from './finished-index.js';
+import { FinishedPack, getLines, type Tombstone } from './finished-pack.js';
+import {
+  addToSummary,
+  headBytes,
+  type PackSummary,
+  sealSummary,
+  toPackSummary,
+} from './pack-header.js';
+
+/** The `heldUntil` of a task whose undoing is outstanding. Only a retry or a delete removes it. */
+export const UNTIL_UNDONE: ClusterTime = Number.MAX_SAFE_INTEGER;
+
+export interface FinishedTasks {
+  /** The slots that hold a task or are `deleted`: at most one for each id. */
+  readonly index: FinishedIndex;
+  /** The counts of the queues that have finished jobs. */
+  readonly byQueue: Map<string, OutcomeCounts>;
+  /** The same for workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
+  readonly internal: Map<string, OutcomeCounts>;
+  /** For each workflow, its members with `UNTIL_UNDONE`, which cannot run without the workflow. */
+  readonly heldMembers: Map<string, number>;
+  /** For each queue, the number of its jobs whose undoing is outstanding. */
+  readonly outstandingUndos: Map<string, number>;
+  /** One for each pack, oldest first. `emptyHeads` of them belong to deleted packs. */
+  heads: PackSummary[];
+  emptyHeads: number;
+  /** The heap size of the heads. Replicas may differ in it. */
+  headBytes: number;
+  /** The newest pack, which new tasks join unless it is full. */
+  open: FinishedPack | null;
+  /** Packs to write (null: to delete). This map and the next are keyed by first finishedSeq. */
+  readonly dirty: Map<number, FinishedPack | null>;
+  /** The number of slots that the next write encodes, at most. */
+  dirtyCount: number;
+  /** The size of the packs that have become full since the last write. */
+  addedBytes: number;
+  /** The open pack, and the packs whose current content may not be readable on disk yet. */
+  readonly unflushed: Map<number, FinishedPack>;
+  /** Packs that begin after this finishedSeq have no record. */
+  writtenSeq: number;
+}
+
+export type OutcomeCounts = Record<FinishedState, number>;
+
+export const sumOutcomes = ({ succeeded, failed, cancelled }: OutcomeCounts): number =>
+  succeeded + failed + cancelled;
+
+/** Reads a stored record by its key. It need not know records that are not written yet. */
+export type RecordLookup = (key: string) => Uint8Array | undefined;
+
+export type { Tombstone } from './finished-pack.js';
+
+/** The place of one finished task. It is valid until the next `Slot.replace`. */
+export class Slot {
+  readonly id: TaskId;
+  readonly state: SlotState;
+  readonly kind: TaskKind;
+  readonly queue: string;
+  readonly finishedAt: ClusterTime;
+  /** The slot does not expire before this time. */
+  readonly heldUntil: ClusterTime;
+  readonly #pack: FinishedPack;
+  readonly #offset: number;
+
+  constructor(pack: FinishedPack, offset: number) {
+    const { header } = pack;
+    this.id = header.ids[offset] as TaskId;
+    this.state = header.states[offset] as SlotState;
+    this.kind = header.kinds[offset] as TaskKind;
+    this.queue = header.queues[offset] as string;
+    this.finishedAt = header.finishedAt[offset] as ClusterTime;
+    this.heldUntil = header.heldUntil[offset] as ClusterTime;
+    this.#pack = pack;
+    this.#offset = offset;
+  }
+
+  get isDeleted(): boolean {
+    return this.state === 'deleted';
+  }
+
+  /** Whether the task is or was a member of a workflow, or is the workflow of a task's children. */
+  get isMember(): boolean {
+    return this.#pack.header.members.includes(this.#offset);
+  }
+
+  /** False only if its task refers to no payload. PERF: this does not decode the task. */
+  get mayHavePayloads(): boolean {
+    return this.#pack.mayHavePayloads(this.#offset);
+  }
+
+  /** The slot must hold a task, or be `deleted`. */
+  getTask(): FullTask {
+    return this.#pack.getTask(this.#offset);
+  }
+
+  /**
+   * Replaces these slots at once. If there are several, they must come from one call of
+   * `listSlots`.
+   */
+  static replace(finished: FinishedTasks, tombstones: Iterable<readonly [Slot, Tombstone]>): void {
+    const byPack = new Map<FinishedPack, Map<number, Tombstone>>();
+    for (const [slot, tombstone] of tombstones)
+      getOrCreate(byPack, slot.#pack, () => new Map()).set(slot.#offset, tombstone);
+    for (const [pack, byOffset] of byPack) replaceSlots(finished, pack, byOffset);
+  }
+}
+
+const TOWARDS_NEWER = 1;
+/** The writes of the state are numbered from 1. */
+const ALREADY_DURABLE = 0;
+
+/** The slots up to finishedSeq `upTo` and those in the ascending `seqs`, except for empty ones. */
+export function listSlots(
+  { state: { finished }, lookup }: FinishedReader,
+  upTo: number,
+  seqs: readonly number[],
+): Slot[] {
+  const slots: Slot[] = [];
+  const listed = new Set(seqs);
+  let next: number | undefined = upTo > 0 ? 1 : seqs[0];
+  while (next !== undefined) {
+    const head = findHead(finished, next, TOWARDS_NEWER);
+    if (head === null) break;
+
+    const { first, last } = head;
+    const pack = readPack(finished, first, lookup);
+    for (let seq = first; seq <= last; seq++) {
+      const offset = seq - first;
+      const isWanted = seq <= upTo || listed.has(seq);
+      if (isWanted && pack.header.states[offset] !== 'empty') slots.push(new Slot(pack, offset));
+    }
+    next = last < upTo ? last + 1 : seqs.find((seq) => seq > last);
+  }
+  return slots;
+}
+
+export const createFinishedTasks = (): FinishedTasks => ({
+  index: new FinishedIndex(),
+  byQueue: new Map(),
+  internal: new Map(),
+  heldMembers: new Map(),
+  outstandingUndos: new Map(),
+  heads: [],
+  emptyHeads: 0,
+  headBytes: 0,
+  open: null,
+  dirty: new Map(),
+  dirtyCount: 0,
+  addedBytes: 0,
+  unflushed: new Map(),
+  writtenSeq: 0,
+});
+
+/**
+ * Adds a task to the open pack. The task will not be purged before `keepUntil`. PERF: the task is
+ * encoded at once, so that its objects are freed while they are young.
+ */
+export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: ClusterTime): void {
+  const { finishedSeq } = task.status;
+  if (!finished.open?.accepts(finishedSeq)) closePack(finished);
+  finished.open ??= FinishedPack.create(finishedSeq);
+  const { open, heads } = finished;
+  markPack(finished, open);
+
+  const { header } = open;
+  const offset = header.ids.length;
+  let head: PackSummary;
+  if (offset === 0) {
+    open.add(task, queueOf(task), keepUntil);
+    head = toPackSummary(header);
+    heads.push(head);
+  } else {
+    head = heads.at(-1) as PackSummary;
+    // Subtract the old size first, because the head shares the hashes that `add` extends.
+    finished.headBytes -= headBytes(head);
+    open.add(task, queueOf(task), keepUntil);
+    addToSummary(head, header, offset);
+  }
+  finished.headBytes += headBytes(head);
+
+  finished.dirtyCount++;
+  if (open.full) finished.addedBytes += open.lines.length;
+  countSlot(finished, header, offset, 1);
+}
+
+/** Tasks that finish after this call go into a new pack. */
+export function closePack(finished: FinishedTasks): void {
+  if (finished.open === null) return;
+  finished.open = null;
+  sealSummary(finished.heads.at(-1) as PackSummary);
+}
+
+/** Replaces slots of a pack from `readPack`, by offset. Deletes the pack if nothing is left. */
+function replaceSlots(
+  finished: FinishedTasks,
+  pack: FinishedPack,
+  tombstones: ReadonlyMap<number, Tombstone>,
+): void {
+  const { header } = pack;
+  const index = findHeadIndex(finished, header.first);
+  finished.headBytes -= headBytes(finished.heads[index] as PackSummary);
+
+  for (const offset of tombstones.keys()) countSlot(finished, header, offset, -1);
+  pack.replace(tombstones);
+  for (const offset of tombstones.keys()) countSlot(finished, header, offset, 1);
+
+  const head = toPackSummary(header);
+  finished.headBytes += headBytes(head);
+  if (pack !== finished.open) sealSummary(head);
+  finished.heads[index] = head;
+
+  // A head has a group for each kind of slot that is not empty, so no groups means no content.
+  if (head.groups.length > 0) markPack(finished, pack);
+  else deletePack(finished, pack);
+}
+
+function markPack(finished: FinishedTasks, pack: FinishedPack): void {
+  const { first, ids } = pack.header;
+  if (!finished.dirty.has(first)) finished.dirtyCount += ids.length;
+  pack.writeSeq = Number.POSITIVE_INFINITY;
+  finished.dirty.set(first, pack);
+  finished.unflushed.set(first, pack);
+}
+
+function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
+  const { first } = pack.header;
+  if (finished.open === pack) finished.open = null;
+  finished.unflushed.delete(first);
+  // A pack that was never written has no record to delete.
+  if (first > finished.writtenSeq) finished.dirty.delete(first);
+  else finished.dirty.set(first, null);
+
+  // PERF: the heads of deleted packs are removed together, once they exceed an eighth of the list.
+  finished.emptyHeads++;
+  if (finished.emptyHeads * 8 <= finished.heads.length) return;
+  finished.heads = finished.heads.filter(({ groups }) => groups.length > 0);
+  finished.emptyHeads = 0;
+}
+
+/** Adds a slot to the index and the counts, or removes it. */
+function countSlot(
+  { index, byQueue, internal, heldMembers, outstandingUndos }: FinishedTasks,
+  { first, ids, states, kinds, queues, heldUntil }: FinishedHeader,
+  offset: number,
+  sign: 1 | -1,
+): void {
+  const state = states[offset] as SlotState;
+  if (state === 'empty' || state === 'retried') return;
+
+  const id = ids[offset] as TaskId;
+  if (sign === 1) index.add(id, first);
+  else {
+    const wasIndexed = index.remove(id, first);
+    invariant(wasIndexed, 'a finished task is in the index', id, first);
+  }
+  if (state === 'deleted') return;
+
+  // The id of a member begins with the ids of the workflows around it, as in `WORKFLOW:ARRAY:7`.
+  if (heldUntil[offset] === UNTIL_UNDONE)
+    for (const colon of id.matchAll(/:/g)) addToSum(heldMembers, id.slice(0, colon.index), sign);
+
+  const kind = kinds[offset] as TaskKind;
+  const queue = toSchedulingQueue(kind, queues[offset] as string);
+  if (kind === 'job' && heldUntil[offset] === UNTIL_UNDONE) addToSum(outstandingUndos, queue, sign);
+
+  const table = kind === 'job' ? byQueue : internal;
+  const counts = getOrCreate(table, queue, () => ({ succeeded: 0, failed: 0, cancelled: 0 }));
+  counts[state] += sign;
+  if (sumOutcomes(counts) === 0) table.delete(queue);
+}
+
+/** The slot of a finished task, or of a deleted one whose id is still remembered; or null. */
+export function findSlot(
+  finished: FinishedTasks,
+  id: TaskId,
+  lookup: RecordLookup,
+  cache?: PackCache,
+): Slot | null {
+  if (finished.index.size === 0) return null;
+  return finished.index.find(id, (first) => {
+    const pack = readPack(finished, first, lookup, cache);
+    const offset = pack.header.ids.lastIndexOf(id);
+    const state = pack.header.states[offset];
+    return state === 'deleted' || holdsTask(state) ? new Slot(pack, offset) : null;
+  });
+}
+
+/** The finished task with this id, or null. */
+export function findFinished(
+  finished: FinishedTasks,
+  id: TaskId,
+  lookup: RecordLookup,
+): FullTask | null {
+  const slot = findSlot(finished, id, lookup);
+  return slot === null || slot.isDeleted ? null : slot.getTask();
+}
+
+/** Decoded packs, for many lookups in a row. Valid only until the code yields or the batch ends. */
+export type PackCache = Map<number, FinishedPack>;
+const MAX_CACHED_PACKS = 256;
+
+export interface FinishedReader {
+  readonly state: { readonly finished: FinishedTasks };
+  readonly lookup: RecordLookup;
+  packs?: PackCache;
+}
+
+/** Like `findSlot`, for many lookups in a row. */
+export function findCachedSlot(reader: FinishedReader, id: TaskId): Slot | null {
+  reader.packs ??= new Map();
+  return findSlot(reader.state.finished, id, reader.lookup, reader.packs);
+}
+
+/**
+ * The finished task, or what is kept of a deleted one for other tasks (commands/tasks/purge.ts).
+ */
+export function findRemains(reader: FinishedReader, id: TaskId): FullTask | null {
+  const slot = findCachedSlot(reader, id);
+  const task = slot?.getTask();
+  // A deleted task whose outcome was not kept has the finishedSeq 0.
+  return task === undefined || task.status.finishedSeq === 0 ? null : task;
+}
+
+/** The index of the first head that reaches `finishedSeq`, or the number of heads. */
+function findHeadIndex({ heads }: FinishedTasks, finishedSeq: number): number {
+  return countLeading(heads, ({ last }) => last < finishedSeq);
+}
+
+/** The pack with this finishedSeq, else the nearest newer (1) or older (-1) one; or null. */
+export function findHead(
+  finished: FinishedTasks,
+  finishedSeq: number,
+  direction: 1 | -1,
+): PackSummary | null {
+  const { heads } = finished;
+  let index = findHeadIndex(finished, finishedSeq);
+  const head = heads[index];
+  const containsSeq = head !== undefined && head.first <= finishedSeq;
+  if (direction === -1 && !containsSeq) index--;
+
+  // Skip the heads of deleted packs.
+  while (heads[index]?.groups.length === 0) index += direction;
+  return heads[index] ?? null;
+}
+
+/**
+ * Returns the pack that begins at this finishedSeq, from memory or from disk. The pack must exist.
+ */
+export function readPack(
+  finished: FinishedTasks,
+  first: number,
+  lookup: RecordLookup,
+  cache?: PackCache,
+): FinishedPack {
+  const pack = finished.unflushed.get(first) ?? cache?.get(first);
+  if (pack !== undefined) return pack;
+
+  const decoded = FinishedPack.decode(readRecord(first, lookup));
+  if (cache?.size === MAX_CACHED_PACKS) cache.clear();
+  cache?.set(first, decoded);
+  return decoded;
+}
+
+/** Like `readPack`, but returns null without parsing anything if the lines are not wanted. */
+export function readPackIf(
+  finished: FinishedTasks,
+  first: number,
+  lookup: RecordLookup,
+  isWanted: (lines: Buffer) => boolean,
+): FinishedPack | null {
+  const pack = finished.unflushed.get(first);
+  if (pack !== undefined) return isWanted(pack.lines) ? pack : null;
+
+  const record = readRecord(first, lookup);
+  return isWanted(getLines(record)) ? FinishedPack.decode(record) : null;
+}
+
+/** The stored record of the pack that begins at this finishedSeq. The record must exist. */
+export function readRecord(first: number, lookup: RecordLookup): Uint8Array {
+  const record = lookup(finishedKey(first));
+  invariant(
+    record !== undefined,
+    'a pack of finished tasks has a record: its first finishedSeq',
+    first,
+  );
+  return record;
+}
+
+/** Returns the records to write. */
+export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordChange[] {
+  const changes: RecordChange[] = [];
+  for (const [first, pack] of finished.dirty) {
+    if (pack !== null) pack.writeSeq = writeSeq;
+    changes.push({ key: finishedKey(first), value: pack?.encode() ?? null });
+    finished.writtenSeq = Math.max(finished.writtenSeq, first);
+  }
+
+  finished.dirty.clear();
+  finished.dirtyCount = 0;
+  finished.addedBytes = 0;
+  return changes;
+}
+
+/** Called when the writes up to `writeSeq` can be read on disk. */
+export function finishedDurable({ open, unflushed }: FinishedTasks, writeSeq: number): void {
+  for (const [first, pack] of unflushed) {
+    // If the open pack were read from disk, a delete would change only that copy, and the next write
+    // of the open pack would bring the deleted task back.
+    if (pack !== open && pack.writeSeq <= writeSeq) unflushed.delete(first);
+  }
+}
+
+/** Adds a stored pack at a restart. Packs must come in order. */
+export function restoreFinished(finished: FinishedTasks, header: FinishedHeader): void {
+  const head = toPackSummary(header);
+  sealSummary(head);
+  finished.heads.push(head);
+  finished.headBytes += headBytes(head);
+  finished.writtenSeq = header.first;
+  for (let offset = 0; offset < header.ids.length; offset++) countSlot(finished, header, offset, 1);
+}
+
+/**
+ * Continues the newest pack after `restoreFinished` has added it. Salvage relies on this too: when it
+ * makes a lost write again from the log, the packs must begin where those of later writes begin.
+ */
+export function reopenPack(finished: FinishedTasks, record: Uint8Array): void {
+  const pack = FinishedPack.decode(record);
+  pack.writeSeq = ALREADY_DURABLE;
+  finished.open = pack;
+  finished.unflushed.set(pack.header.first, pack);
+  // The sealed head would not see the hashes of further tasks.
+  finished.heads[finished.heads.length - 1] = toPackSummary(pack.header);
+}

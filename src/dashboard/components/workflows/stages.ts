@@ -1,0 +1,66 @@
+/*
+ * The names, links and states of a workflow's stages. A *stage* is one box in the workflow's graph:
+ * a single task, an array, or a group of tasks.
+ */
+import { getCondition } from '../../../model/tasks/condition.js';
+import type { MemberState } from '../../../model/workflow.js';
+import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
+import { linkTo } from '../../router.js';
+import { count } from '../../text.js';
+
+export type Counts = { readonly [State in MemberState]?: number };
+
+/** What matters most comes first. */
+const ORDER: readonly MemberState[] = [
+  'failed',
+  'running',
+  'pending',
+  'cancelled',
+  'succeeded',
+  'skipped',
+  'purged',
+];
+
+/** The states that have tasks, failed first. */
+export const listCounts = (counts: Counts): [MemberState, number][] =>
+  ORDER.flatMap((state) => (counts[state] ? [[state, counts[state]]] : []));
+
+/** For example `2 failed, 498 succeeded`. */
+export const formatCounts = (counts: Counts, max = ORDER.length): string =>
+  listCounts(counts)
+    .slice(0, max)
+    .map(([state, tasks]) => `${count(tasks)} ${state}`)
+    .join(', ');
+
+/** The id of a task without the workflow's prefix, such as `zip` for `album:zip`. */
+export const shortName = (workflowId: string, id: string): string =>
+  id.startsWith(`${workflowId}:`) ? id.slice(workflowId.length + 1) : id;
+
+/** A group is named after its first and last tasks, as in `resize-1 … resize-9`. */
+export function stageName(workflowId: string, { id, lastId }: WorkflowStage): string {
+  const first = shortName(workflowId, id);
+  return id === lastId ? first : `${first} … ${shortName(workflowId, lastId)}`;
+}
+
+/** A task has its own page. The tasks of other stages open on the page of the workflow. */
+export const stageLink = (workflowId: string, { id, type }: WorkflowStage): string =>
+  type === 'task' ? linkTo(['tasks', id]) : linkTo(['workflows', workflowId], { stage: id });
+
+/** The state of a whole stage in one word. `tone` is the CSS class of its colour. */
+export function stageState(stage: WorkflowStage): { readonly tone: string; readonly word: string } {
+  const { counts, size, failedTask, startedAt, readyAt, pendingReason, retrying } = stage;
+  const unfinished = counts.pending + counts.running;
+
+  if (unfinished > 0) {
+    const unstarted = readyAt === null ? 'blocked' : 'pending';
+    const state = counts.pending === size ? unstarted : 'running';
+    const word = getCondition({ state, pendingReason, retrying });
+    return { tone: word, word };
+  }
+
+  const worst = ORDER.find((state) => counts[state]) ?? 'purged';
+  // Only the cause of a failure is red, so that it stands out.
+  const hasFailedByDependency = worst === 'failed' && failedTask === null && startedAt === null;
+  if (hasFailedByDependency) return { tone: 'cancelled', word: 'not run' };
+  return { tone: worst, word: worst };
+}

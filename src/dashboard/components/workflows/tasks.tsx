@@ -1,0 +1,202 @@
+import { useEffect, useState } from 'preact/hooks';
+import { getCondition } from '../../../model/tasks/condition.js';
+import type { MemberState } from '../../../model/workflow.js';
+import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
+import { callApi } from '../../api.js';
+import { linkTo } from '../../router.js';
+import { clusterNow, count, duration } from '../../text.js';
+import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
+import { type Column, Table } from '../table.js';
+import { type Counts, listCounts } from './stages.js';
+
+const PAGE_SIZE = 25;
+/**
+ * To find the tasks in one state, the manager may have to read all tasks of the workflow. So the
+ * list of a larger workflow is not refreshed automatically.
+ */
+const MAX_LIVE_TASKS = 1000;
+
+interface Props {
+  /** A workflow or an array. */
+  readonly id: string;
+  /** Limits the list to a stage of the workflow. */
+  readonly stage?: string;
+  readonly counts: Counts;
+  /** The number of tasks of the whole workflow or array. */
+  readonly size: number;
+  readonly showsNodes: boolean;
+}
+
+/** The tasks of an array or a group, one state at a time. The failed ones are shown first. */
+export function Members(props: Props) {
+  const [chosen, choose] = useState<MemberState | null>(null);
+  const states = listCounts(props.counts);
+  // The default is also shown when the last task has left the state that the user has chosen.
+  const defaultEntry = states[0] ?? (['purged', 0] as const);
+  const [state, total] = states.find(([name]) => name === chosen) ?? defaultEntry;
+
+  return (
+    <>
+      <div class="flow-states">
+        {states.map(([choice, tasks]) => (
+          <button
+            key={choice}
+            type="button"
+            aria-pressed={choice === state}
+            onClick={() => choose(choice)}
+          >
+            <State of={choice}>
+              {count(tasks)} {choice}
+            </State>
+          </button>
+        ))}
+      </div>
+      <MemberList key={state} {...props} state={state} total={total} />
+    </>
+  );
+}
+
+interface ListProps extends Props {
+  readonly state: MemberState;
+  /** The number of tasks in that state. */
+  readonly total: number;
+}
+
+/** Loads one page of the tasks in `state`. A null cursor stands for the first page. */
+function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
+  // Each new object causes a read, so Refresh works although it does not change the cursor.
+  const [request, setRequest] = useState<{ readonly cursor: string | null }>({ cursor: null });
+  const [found, setFound] = useState<{ tasks: WorkflowTask[]; cursor: string | null } | null>(null);
+  const [error, setError] = useState<Error | null>(null);
+  const isLive = size <= MAX_LIVE_TASKS;
+  /** A live list is read again whenever the counts change. */
+  const liveCounts = isLive && JSON.stringify(counts);
+
+  useEffect(() => {
+    let isCurrent = true;
+    const read = async (): Promise<void> => {
+      const tasks: WorkflowTask[] = [];
+      let { cursor } = request;
+      // A page ends early when the manager has searched for a while.
+      do {
+        const query = {
+          state,
+          stage,
+          cursor: cursor ?? undefined,
+          limit: PAGE_SIZE - tasks.length,
+        };
+        const page = await callApi('listWorkflowTasks', { params: { id }, query });
+        if (!isCurrent) return;
+        tasks.push(...page.tasks);
+        // Once all tasks in this state have been found, searching the rest would be in vain.
+        cursor = tasks.length < total ? page.cursor : null;
+      } while (cursor !== null && tasks.length < PAGE_SIZE);
+
+      setFound({ tasks, cursor });
+      setError(null);
+    };
+
+    read().catch(setError);
+    return () => {
+      isCurrent = false;
+    };
+  }, [request, liveCounts]);
+
+  return {
+    found,
+    error,
+    isFirstPage: request.cursor === null,
+    mayBeOutdated: !isLive || error !== null,
+    goToPage: (cursor: string | null) => setRequest({ cursor }),
+  };
+}
+
+function MemberList(props: ListProps) {
+  const { showsNodes } = props;
+  const { found, error, isFirstPage, mayBeOutdated, goToPage } = useMemberPage(props);
+  if (found === null && error === null) return <p role="status">Searching…</p>;
+
+  return (
+    <>
+      <ErrorMessage error={error} />
+      {found?.tasks.length === 0 && (
+        <p class="quiet">
+          None found. The tasks have changed state, or were deleted at the end of their retention
+          period.
+        </p>
+      )}
+      <Table columns={listColumns(showsNodes)} rows={found?.tasks ?? []} keyOf={({ id }) => id} />
+      <div class="flow-states">
+        {(!isFirstPage || mayBeOutdated) && (
+          <button type="button" onClick={() => goToPage(null)}>
+            {isFirstPage ? 'Refresh' : 'First tasks'}
+          </button>
+        )}
+        {found?.cursor != null && (
+          <button type="button" onClick={() => goToPage(found.cursor)}>
+            Next tasks
+          </button>
+        )}
+      </div>
+    </>
+  );
+}
+
+const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
+  {
+    title: 'Task',
+    cell: ({ id, isArray, handler }) => (
+      <>
+        <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
+          {id}
+        </a>{' '}
+        <small>{handler}</small>
+      </>
+    ),
+  },
+  {
+    title: 'State',
+    class: 'wide',
+    cell: ({ state, skipped, pendingReason, retrying }) => (
+      <State
+        of={
+          skipped ? 'skipped' : getCondition({ state: state ?? 'purged', pendingReason, retrying })
+        }
+      />
+    ),
+  },
+  {
+    title: 'Where',
+    cell: ({ causedBy, isArray, joined, nodeId }) => {
+      if (causedBy !== null)
+        return (
+          <>
+            {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
+          </>
+        );
+      // The task shares the outcome of the task that held its unique key.
+      if (joined !== null)
+        return (
+          <>
+            ends as <TaskLink id={joined} />
+          </>
+        );
+      return <NodeLink id={nodeId} isLinked={showsNodes} />;
+    },
+  },
+  {
+    title: 'Attempt',
+    class: 'number wide',
+    // The API does not count an attempt while it is suspended.
+    cell: ({ attempt, pendingReason }) =>
+      pendingReason === 'suspended' ? attempt + 1 : attempt || '–',
+  },
+  {
+    title: 'Took',
+    class: 'number',
+    cell: ({ state, startedAt, finishedAt }) =>
+      startedAt === null || state === 'pending'
+        ? '–'
+        : duration((finishedAt ?? clusterNow()) - startedAt),
+  },
+];

@@ -1,0 +1,269 @@
+/**
+ * The routes of the cluster's certificate authority (CA), which issues certificates to workers and
+ * managers. After a rotation there are several CAs: all are trusted, and the newest signs.
+ *
+ * A caller authenticates with a token, or with a certificate. In the latter case, `caller.boundTo`
+ * is the node id or server id in that certificate. It is null for a token.
+ */
+
+import { X509Certificate } from 'node:crypto';
+import { computeFingerprint } from '../../../../client/access/fetch-ca.js';
+import { checkClaim } from '../../../../cluster/commands/nodes/owners.js';
+import type { CertificateAuthority } from '../../../../model/access/credentials.js';
+import type { Command } from '../../../../model/command.js';
+import { nodeId as toNodeId } from '../../../../model/ids.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { CertificateBody } from '../../../../protocol/schemas/access.js';
+import {
+  createCa,
+  issueCertificate,
+  keyFingerprint,
+  parsePublicKey,
+} from '../../../keys/certificates.js';
+import { buildChain } from '../../../keys/keyring.js';
+import { isPublicKey } from '../../../keys/recovery-key.js';
+import { deriveJoinKey } from '../../../keys/token.js';
+import { parseAddressBook } from '../../../membership/address-book.js';
+import { OnePerPass } from '../../../overload/one-per-pass.js';
+import type { Replica } from '../../../replica/replica.js';
+import { type Caller, permissionDenied } from '../../../shared/roles.js';
+import { getTrustedCas } from '../../access/client-certificate.js';
+import { ownershipError } from '../../access/node-owners.js';
+import { toNodeKey } from '../../access/node-token.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../propose.js';
+import { identifyCall } from '../repeated-calls.js';
+import { listOldCaUsers } from './ca-users.js';
+
+/** Signing takes milliseconds, so callers in a longer queue would time out. */
+const MAX_WAITING = 100;
+
+export function certificateHandlers({
+  replica,
+  storeBackups,
+  config,
+  clock,
+  random,
+  ring: keyring,
+}: HandlersOptions) {
+  // Only one certificate is signed per pass of the event loop, so that Raft is not delayed.
+  const signing = new OnePerPass(clock);
+  const cas = (): readonly CertificateAuthority[] => replica.state.access.cas;
+  const toResponse = (all: readonly CertificateAuthority[]): { certificates: string[] } => ({
+    certificates: all.map(({ certificate }) => certificate),
+  });
+  const requireNewestCa = (): CertificateAuthority => {
+    const ca = cas().at(-1);
+    if (ca === undefined)
+      throw new QuorateError(
+        'invalidRequest',
+        'this cluster has no CA, because it was not bootstrapped with quorate init',
+      );
+    return ca;
+  };
+
+  return implement({
+    getCa: async () => toResponse(getTrustedCas(replica, keyring)),
+
+    issueCertificate: async ({ body }, { caller = null }) => {
+      if (caller === null)
+        throw new QuorateError(
+          'invalidRequest',
+          'this manager requires no tokens, so it issues no certificates',
+        );
+      requireOwnIdentity(caller, body);
+
+      if (signing.waiting >= MAX_WAITING)
+        throw new QuorateError(
+          'overloaded',
+          `${MAX_WAITING} certificates are waiting to be signed: try again later`,
+          1000,
+        );
+      await signing.wait();
+      if (!replica.leadershipConfirmed) await replica.read();
+
+      const { kind, name, publicKey, hosts = [] } = body;
+      const key = requireKeyFingerprint(publicKey);
+      if (kind === 'manager') requireMember(replica, caller, body);
+      // A new cluster commits its CA shortly after its first token.
+      if (cas().length === 0 && keyring != null)
+        throw new QuorateError(
+          'noLeader',
+          'this cluster is new, and can issue certificates in a moment',
+          200,
+        );
+
+      const ca = requireNewestCa();
+      const worker = kind === 'worker' ? requireWorkerClaim(replica, caller, name, key) : null;
+      const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
+      const certificate = issueCertificate(random, ca, {
+        holder,
+        publicKey,
+        hosts: kind === 'manager' ? hosts : [],
+        nowMs: clock.wallMs(),
+      });
+
+      // The certificate leaves this manager only after it is committed to the audit log.
+      const id = `${kind}/${name}/${new X509Certificate(certificate).serialNumber}`;
+      await proposeOrThrow(
+        replica,
+        { type: 'issueCertificate', id, ...(worker === null ? {} : { worker }) },
+        caller,
+      );
+      const all = cas();
+      return { certificate, chain: buildChain(all), cas: toResponse(all).certificates };
+    },
+
+    // Like `issueCertificate`, for a worker that proves its identity with a secret. The same
+    // command records who owns the node's name.
+    createNodeToken: async ({ body: { nodeId: name, secret } }, { caller = null }) => {
+      if (caller === null)
+        throw new QuorateError(
+          'invalidRequest',
+          'this manager requires no tokens: connect without one',
+        );
+      requireOwnIdentity(caller, { kind: 'worker', name });
+
+      if (!replica.leadershipConfirmed) await replica.read();
+      const worker = requireWorkerClaim(replica, caller, name, toNodeKey(secret));
+      const id = `worker/${name}/node-token`;
+      const outcome = await proposeOrThrow(
+        replica,
+        { type: 'issueCertificate', id, worker },
+        caller,
+      );
+      return { revision: outcome.revision };
+    },
+
+    // Only adds a manager's certificate to the audit log.
+    recordCertificate: async ({ body: { serial } }, { caller }) => {
+      if (caller?.boundTo == null)
+        throw new QuorateError(
+          'invalidRequest',
+          'only a manager can report its certificates: connect with its certificate, not a token',
+        );
+      const outcome = await proposeOrThrow(
+        replica,
+        { type: 'issueCertificate', id: `manager/${caller.boundTo}/${serial}` },
+        caller,
+      );
+      return { revision: outcome.revision };
+    },
+
+    rotateCa: async (_input, context) => {
+      const previous = requireNewestCa();
+      const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
+      // `after` makes the command fail if another rotation is committed first.
+      const command = { type: 'addCa', ca, after: previous.certificate } as const;
+      const call = identifyCall(context, 'rotateCa');
+      await proposeOrThrow(replica, { ...command, ...(call && { call }) }, context.caller);
+      return toResponse(cas());
+    },
+
+    pruneCa: async ({ query }, { caller }) => {
+      await replica.read();
+      const users = query.force === 'true' ? [] : listOldCaUsers(replica);
+      if (users.length > 0)
+        throw new QuorateError(
+          'caInUse',
+          `an older CA may still be needed by ${users.join('; and by ')}. To lock them out, use force`,
+        );
+
+      await proposeOrThrow(replica, { type: 'pruneCa' }, caller);
+      return toResponse(cas());
+    },
+
+    setRecoveryKey: async ({ body: { publicKey } }, { caller }) => {
+      if (!isPublicKey(publicKey))
+        throw fieldError(['publicKey'], 'this is not the public half of a recovery key');
+      const outcome = await proposeOrThrow(replica, { type: 'setRecoveryKey', publicKey }, caller);
+      storeBackups?.wake();
+      return { revision: outcome.revision };
+    },
+  });
+}
+
+/** A join token obtains certificates only for its role. Only its owner can renew a certificate. */
+function requireOwnIdentity(
+  caller: Caller,
+  { kind, name }: Pick<CertificateBody, 'kind' | 'name'>,
+): void {
+  if (caller.role !== 'admin' && caller.role !== kind) throw permissionDenied(caller, kind);
+  if (caller.boundTo !== null && caller.boundTo !== name)
+    throw new QuorateError(
+      'certificateUntrusted',
+      `the certificate of ${caller.name} can be renewed only for its owner, not for ${kind} ${name}`,
+    );
+}
+
+function requireKeyFingerprint(publicKey: string): string {
+  try {
+    return keyFingerprint(parsePublicKey(publicKey));
+  } catch (error) {
+    throw fieldError(['publicKey'], `${(error as Error).message}`);
+  }
+}
+
+/**
+ * Throws unless the caller proves, by certificate or join secret, that it is the named manager.
+ * Even an admin token is not enough, because its holder would gain a certificate that outlives the
+ * token and bears somebody else's name.
+ */
+function requireMember(
+  replica: Replica,
+  caller: Caller,
+  { name, joinSecret }: CertificateBody,
+): void {
+  const entry = parseAddressBook(replica.status().configuration).managers.find(
+    ({ id }) => String(id) === name,
+  );
+  if (entry !== undefined) {
+    if (caller.boundTo === name) return;
+    if (joinSecret !== undefined && deriveJoinKey(joinSecret) === entry.key) return;
+  }
+
+  const reason =
+    entry === undefined
+      ? `server ${name} is not a member of the cluster`
+      : `a token obtains the certificate of server ${name} only while that server joins`;
+  throw new QuorateError(
+    'certificateUntrusted',
+    `${reason}: join as a new server with quorate join --rejoin`,
+  );
+}
+
+type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['worker']>;
+
+/**
+ * Returns the claim with which a worker asks to own the node `name`. The state machine's `apply`
+ * decides on the claim. This throws early if it must fail, to save a signature and a log entry.
+ */
+function requireWorkerClaim(
+  replica: Replica,
+  caller: Caller,
+  name: string,
+  key: string,
+): WorkerClaim {
+  const nodeId = toNodeId(name);
+  // A renewal must keep the key, or a thief with a copy of it could lock out the real worker.
+  if (caller.key !== undefined && caller.key !== key)
+    throw new QuorateError(
+      'certificateUntrusted',
+      `a renewal cannot change the key of node ${name}: send the same public key, or use a join token`,
+    );
+  const claim = { nodeId, key, tokenId: caller.token, renewsKey: caller.key ?? null };
+  if (claim.renewsKey !== null) return claim;
+
+  // Check as if all name reservations had expired, and leave those to `apply`: in an idle cluster
+  // the state's time is out of date.
+  const rejection = checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY);
+  if (rejection !== null) throw ownershipError(replica, rejection);
+  return claim;
+}
+
+/** The fingerprint of the CA that new tokens refer to, or null if the cluster has no CA. */
+export const newestCaFingerprint = (cas: readonly CertificateAuthority[]): string | null => {
+  const newest = cas.at(-1);
+  return newest === undefined ? null : computeFingerprint(newest.certificate);
+};

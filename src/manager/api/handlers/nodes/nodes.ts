@@ -1,0 +1,180 @@
+/** The routes with which users inspect, drain and remove nodes. */
+
+import { nodeWithDates } from '../../../../cluster/queries/dates.js';
+import { nodeView } from '../../../../cluster/queries/views.js';
+import { failedShare } from '../../../../cluster/state/nodes/failure-rates.js';
+import type { NodeEntry } from '../../../../cluster/state/state.js';
+import type { Command } from '../../../../model/command.js';
+import { toWallTime } from '../../../../model/dates.js';
+import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
+import { isCrashLooping, type NodeCrashes } from '../../../../model/nodes/crashes.js';
+import type { NodeView } from '../../../../protocol/schemas/nodes.js';
+import { listReservedCapacity } from '../../../../scheduler/capacity/reserved-capacity.js';
+import type { Replica } from '../../../replica/replica.js';
+import { takePage } from '../../../shared/page-size.js';
+import { type Caller, getActor } from '../../../shared/roles.js';
+import { requireDuration } from '../../../tasks/options.js';
+import { implement } from '../../api.js';
+import { formatCursor, parseCursor } from '../cursors.js';
+import type { HandlersOptions } from '../options.js';
+import { COMMAND_BYTES, proposeOrThrow, requireSuccess } from '../propose.js';
+import {
+  DEFAULT_PAGE_SIZE,
+  requireLeadership,
+  requireNode,
+  untilConsistent,
+} from '../read-consistency.js';
+import { formatNodePosition, selectNodes } from './list.js';
+
+const MAX_LISTED_RUN_TIMES = 100;
+
+export function nodeHandlers({ replica, clock }: HandlersOptions) {
+  const countFailures = ({ id }: NodeEntry): number | undefined =>
+    replica.leadership?.nodeFailures.count(id, replica.leadership.time.nowMs());
+
+  const isAlive = (id: NodeId) => (replica.state.nodes.get(id)?.state ?? 'lost') !== 'lost';
+  const compareRunTimes = ({ id }: NodeEntry) =>
+    replica.recorder.nodeTimes.compare(id, replica.clusterMs(), isAlive);
+  const listSlowHandlers = (node: NodeEntry): string[] =>
+    compareRunTimes(node)
+      .filter(({ isSlow }) => isSlow)
+      .map(({ handler }) => handler);
+
+  /** Only the leader knows which workers are busy, and what has failed. */
+  const toView = (node: NodeEntry): NodeView => {
+    const { leadership } = replica;
+    const token = replica.state.access.nodeOwners.get(node.id)?.token;
+    const recentFailures = countFailures(node);
+    const usage = leadership?.usage.get(node.id);
+    const slowHandlers = listSlowHandlers(node);
+    return {
+      ...nodeWithDates(nodeView(node), replica.state.clockSegments),
+      ...(node.queues && { queues: node.queues }),
+      ...(recentFailures !== undefined && { recentFailures }),
+      ...(usage && { usage }),
+      ...(slowHandlers.length > 0 && { slowHandlers }),
+      ...(node.crashes && { crashes: describeCrashes(replica, node.crashes) }),
+      failureRates: listFailureRates(replica, node),
+      joinToken: token === undefined ? null : { id: token.id, name: token.name },
+      busyMs:
+        leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
+    };
+  };
+
+  const setDraining = async (
+    id: string,
+    draining: boolean,
+    caller: Caller | null,
+    deadline?: number | string,
+  ): Promise<NodeView> => {
+    await proposeOrThrow(
+      replica,
+      {
+        type: 'setDraining',
+        nodeId: toNodeId(id),
+        draining,
+        ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
+      },
+      caller,
+    );
+    return toView(requireNode(replica, id));
+  };
+
+  return implement({
+    listNodes: async ({ query }) => {
+      await untilConsistent(replica, query.consistency);
+
+      const { state } = replica;
+      const limit = query.limit ?? DEFAULT_PAGE_SIZE;
+      const { rows, total } = selectNodes(
+        state.nodes.values(),
+        { ...query, after: parseCursor(replica, query.cursor) },
+        (node) => countFailures(node) ?? 0,
+        replica.clusterMs(),
+        (node) => listSlowHandlers(node).length > 0,
+      );
+
+      const nodes = takePage(rows, limit, ({ node }) => toView(node));
+      const last = rows.length > nodes.length ? rows[nodes.length - 1] : undefined;
+      return {
+        nodes,
+        total,
+        cursor: formatCursor(replica, last === undefined ? null : formatNodePosition(last)),
+        revision: state.revision,
+      };
+    },
+
+    getNode: async ({ params, query }) => {
+      await untilConsistent(replica, query.consistency);
+      const node = requireNode(replica, params.id);
+      const lastFailures = replica.leadership?.nodeFailures.last(node.id).map((failure) => ({
+        ...failure,
+        at: toWallTime(replica.state.clockSegments, failure.at),
+      }));
+      const quarantine = findQuarantine(replica, node);
+      return {
+        ...toView(node),
+        ...(lastFailures && { lastFailures }),
+        ...(quarantine && { quarantine }),
+        runTimes: compareRunTimes(node).slice(0, MAX_LISTED_RUN_TIMES),
+      };
+    },
+
+    drainNode: ({ params, query }, { caller }) =>
+      setDraining(params.id, true, caller, query.deadline),
+    undrainNode: ({ params }, { caller }) => setDraining(params.id, false, caller),
+
+    removeNode: async ({ params }, { caller }) => {
+      const nodeId = toNodeId(params.id);
+      const command: Command = { type: 'removeNode', nodeId, actor: getActor(caller) };
+      // First release the attempts that the worker never received, so that they do not count as
+      // lost.
+      const releases = requireLeadership(replica).releaseUnsent(nodeId);
+      const outcome = (await replica.propose([...releases, command], COMMAND_BYTES)).at(-1);
+      return { revision: requireSuccess(outcome, { replica, command, caller }).revision };
+    },
+  });
+}
+
+const describeCrashes = (replica: Replica, crashes: NodeCrashes) => ({
+  count: crashes.count,
+  lastAt: toWallTime(replica.state.clockSegments, Math.max(...crashes.latest)),
+  isLooping: isCrashLooping(crashes, replica.clusterMs()),
+});
+
+function listFailureRates(
+  { state, leadership }: Replica,
+  node: NodeEntry,
+): NonNullable<NodeView['failureRates']> {
+  return node.failureRates
+    .filter(({ isOutlier }) => isOutlier)
+    .map((rate) => ({
+      work: rate.work,
+      share: failedShare(rate),
+      peerShare: rate.peerSuccesses > 0 ? rate.peerShare : null,
+      lastFailedAt: toWallTime(state.clockSegments, rate.lastFailedAt),
+      lastError: leadership?.nodeFailures.lastError(rate) ?? null,
+    }));
+}
+
+/**
+ * A quarantined task must run alone on a node. Finds such a task that keeps slots of this node
+ * idle. Only the leader knows that a node is still being emptied for the task.
+ */
+function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeView['quarantine'] {
+  const nowMs = leadership?.time.nowMs() ?? state.nowMs;
+  const idleSlots = node.capacity.slots - node.used.slots;
+  if (idleSlots <= 0) return undefined;
+
+  const reservations = leadership?.placement.scheduler.reservations ?? null;
+  for (const reserved of listReservedCapacity(node, reservations, nowMs)) {
+    if (reserved.reason !== 'runsAlone' && reserved.reason !== 'quarantine') continue;
+
+    const taskId = reserved.holder.id;
+    const endsAt = state.tasks.get(taskId)?.status.quarantinedUntil ?? 0;
+    if (endsAt <= nowMs) continue;
+    const until = toWallTime(state.clockSegments, endsAt);
+    return { taskId, running: reserved.reason === 'runsAlone', until, idleSlots };
+  }
+  return undefined;
+}

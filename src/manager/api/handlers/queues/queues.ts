@@ -1,0 +1,98 @@
+/** The routes that show queues and change their settings. */
+
+import { listQueueNames } from '../../../../cluster/queries/queues/queues.js';
+import { inScope, scopeOf } from '../../../../model/access/scope.js';
+import type { Command } from '../../../../model/command.js';
+import { toWallTime } from '../../../../model/dates.js';
+import { QUEUE_CHANGES } from '../../../../model/options/queue.js';
+import { findStarvation } from '../../../leadership/queues/starvation.js';
+import type { Replica } from '../../../replica/replica.js';
+import { MAX_TEXT_DEPTH, measureJson } from '../../../shared/json-size.js';
+import { requireQueueInScope } from '../../../shared/roles.js';
+import { rankQueues } from '../../../summaries/queues.js';
+import { parseOptions } from '../../../tasks/options.js';
+import { type ApiHandlers, type CallContext, implement } from '../../api.js';
+import { formatCursor, invalidCursor, parseNameCursor } from '../cursors.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../propose.js';
+import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from '../read-consistency.js';
+
+const CURSOR_PREFIX = 'q:';
+
+export function queueHandlers({ replica }: HandlersOptions) {
+  const getView = (name: string) => requireLeadership(replica).describeQueue(name);
+
+  const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
+    // Get the leadership before proposing, so that losing it cannot fail a committed change.
+    const leadership = requireLeadership(replica);
+    await proposeOrThrow(replica, command, caller, measureJson(command, MAX_TEXT_DEPTH));
+    return leadership.describeQueue(command.name);
+  };
+
+  const upsert =
+    ({ merge }: { merge: boolean }): ApiHandlers['upsertQueue'] =>
+    async ({ params: { id: name }, body }, context) => {
+      const settings = parseOptions(replica, QUEUE_CHANGES, body);
+      return change({ type: 'upsertQueue', name, settings, merge }, context);
+    };
+
+  return implement({
+    listQueues: async ({ query }, { caller }) => {
+      await replica.read();
+      const { order, cursor, limit = DEFAULT_PAGE_SIZE } = query;
+      const { state } = replica;
+      if (order === 'urgency') {
+        if (cursor !== undefined) throw invalidCursor(cursor);
+        const { first } = rankQueues(replica, scopeOf(caller), limit);
+        return { queues: first.map(getView), cursor: null, revision: state.revision };
+      }
+
+      const after = parseNameCursor(replica, cursor, CURSOR_PREFIX);
+      const names = listQueueNames(state).filter(
+        (name) => name > after && inScope(scopeOf(caller), name),
+      );
+
+      const page = names.slice(0, limit);
+      const next = page.length < names.length ? CURSOR_PREFIX + page.at(-1) : null;
+      return {
+        queues: page.map(getView),
+        cursor: formatCursor(replica, next),
+        revision: state.revision,
+      };
+    },
+
+    getQueue: async ({ params }, { caller }) => {
+      requireQueueInScope(caller, params.id);
+      await replica.read();
+
+      const view = { ...getView(params.id), slowest: listSlowest(replica, params.id) };
+      const starvedBy = findStarvation(replica.state, view, scopeOf(caller));
+      if (starvedBy === null || view.bottleneck == null) return view;
+      return { ...view, bottleneck: { ...view.bottleneck, starvedBy } };
+    },
+
+    getQueueHistory: async ({ params, query: { range = '1h' } }, { caller }) => {
+      requireQueueInScope(caller, params.id);
+      await replica.read();
+      const nowMs = requireLeadership(replica).time.nowMs();
+      return replica.recorder.readHistory(replica.state, params.id, range, nowMs);
+    },
+
+    getThroughput: async ({ query: { queue, range = '1h', consistency } }, { caller }) => {
+      if (queue !== undefined) requireQueueInScope(caller, queue);
+      await untilConsistent(replica, consistency);
+      const scope = queue === undefined ? scopeOf(caller) : [queue];
+      return replica.recorder.readThroughput(replica.state, scope, range, replica.clusterMs());
+    },
+
+    upsertQueue: upsert({ merge: false }),
+    updateQueue: upsert({ merge: true }),
+    resetQueue: ({ params }, context) => change({ type: 'resetQueue', name: params.id }, context),
+  });
+}
+
+const listSlowest = (replica: Replica, name: string) =>
+  replica.recorder.queueTimes.listSlowest(name, replica.clusterMs()).map((task) => ({
+    ...task,
+    finishedAt: toWallTime(replica.state.clockSegments, task.finishedAt),
+  }));

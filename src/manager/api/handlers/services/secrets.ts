@@ -1,0 +1,122 @@
+/** The routes for the secrets of applications. No response contains the value of a secret. */
+
+import { checkApplication } from '../../../../cluster/queries/deployments/applications.js';
+import {
+  findSecretUsers,
+  listOutdatedSecrets,
+} from '../../../../cluster/queries/services/secrets.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { scopeOf } from '../../../../model/access/scope.js';
+import { toWallTime } from '../../../../model/dates.js';
+import {
+  MAX_SECRET_BYTES,
+  toSecretId,
+  toSecretName,
+  toSecretOwner,
+} from '../../../../model/secret.js';
+import { getVersion } from '../../../../model/service.js';
+import { addTo } from '../../../../model/util/multimap.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import type { SecretView } from '../../../../protocol/schemas/secrets.js';
+import { findBackupWarning } from '../../../alerts/backups.js';
+import { secretNotFound } from '../../../shared/errors.js';
+import { measureJson, requireSize } from '../../../shared/json-size.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../propose.js';
+import { untilConsistent } from '../read-consistency.js';
+
+const MAX_REQUEST_BYTES = 1 << 20;
+
+export function secretHandlers(options: HandlersOptions) {
+  const { replica } = options;
+  return implement({
+    listSecrets: async ({ query }, { caller }) => {
+      await untilConsistent(replica, query.consistency);
+
+      const { state } = replica;
+      const all = [...state.secrets.byId.keys()];
+      const owners = new Set(query.application ? [query.application] : all.map(toSecretOwner));
+      if (caller?.queues !== undefined) {
+        for (const owner of owners) {
+          const denial = checkApplication(state, scopeOf(caller), owner);
+          if (denial !== null) owners.delete(owner);
+        }
+      }
+
+      const ids = all.filter((id) => owners.has(toSecretOwner(id)));
+      return { secrets: toViews(state, ids), revision: state.revision };
+    },
+
+    setSecrets: async ({ body }, { caller }) => {
+      const { application } = body;
+      const values = Object.entries(body.values);
+      for (const [name, value] of values) checkValue(name, value);
+      requireSize(values, MAX_REQUEST_BYTES, 'values', 'set fewer at once');
+
+      await replica.read();
+
+      const ids = values.map(([name]) => toSecretId(application, name));
+      const getVersionOf = (id: string) => replica.state.secrets.byId.get(id)?.version;
+      const before = ids.map(getVersionOf);
+      const command = { type: 'setSecrets', application, values } as const;
+      const bytes = measureJson(command, Number.POSITIVE_INFINITY);
+      const { revision } = await proposeOrThrow(replica, command, caller, bytes);
+
+      const text = findBackupWarning(options);
+      return {
+        secrets: toViews(replica.state, ids),
+        changed: ids.filter((id, index) => getVersionOf(id) !== before[index]).map(toSecretName),
+        warnings: text === null ? [] : [{ code: 'secretsNotBackedUp' as const, text }],
+        revision,
+      };
+    },
+
+    revertSecret: async ({ params: { id }, body: { version } }, { caller }) => {
+      await replica.read();
+      await proposeOrThrow(replica, { type: 'revertSecret', id, version }, caller);
+      const [view] = toViews(replica.state, [id]);
+      if (view === undefined) throw secretNotFound(id);
+      return view;
+    },
+
+    removeSecret: async ({ params: { id } }, { caller }) => {
+      await replica.read();
+      const { revision } = await proposeOrThrow(replica, { type: 'removeSecret', id }, caller);
+      return { revision };
+    },
+  });
+}
+
+function checkValue(name: string, value: string): void {
+  if (Buffer.byteLength(value) > MAX_SECRET_BYTES)
+    throw fieldError(['values', name], `a secret may have at most ${MAX_SECRET_BYTES} bytes`);
+  if (/[\0\p{Surrogate}]/u.test(value))
+    throw fieldError(['values', name], 'it is not text: store it as base64');
+}
+
+/** Returns views sorted by id. Secrets that do not exist are left out. */
+function toViews(state: ClusterState, ids: readonly string[]): SecretView[] {
+  const users = findSecretUsers(state);
+  // For each secret, the services that still use an older version of it.
+  const outdated = new Map<string, Set<string>>();
+  for (const service of state.services.byId.values()) {
+    if (service.isRemoving) continue;
+    for (const id of listOutdatedSecrets(state, getVersion(service)))
+      addTo(outdated, id, service.id);
+  }
+
+  return ids
+    .toSorted()
+    .flatMap((id) => state.secrets.byId.get(id) ?? [])
+    .map(({ id, version, previousVersion, values, updatedAt }) => ({
+      application: toSecretOwner(id),
+      name: toSecretName(id),
+      version,
+      previousVersion,
+      storedVersions: values.map((value) => value.version),
+      updatedAt: toWallTime(state.clockSegments, updatedAt),
+      usedBy: [...(users.get(id) ?? [])].sort(),
+      outdatedServices: [...(outdated.get(id) ?? [])].sort(),
+    }));
+}

@@ -1,0 +1,115 @@
+/**
+ * Deletes finished tasks at a user's request. Finished tasks are numbered in the order in which
+ * they finished, and each has a slot in a stored record. A purge walks through those numbers in
+ * slices, and proposes one command for each slice that has something to delete.
+ */
+
+import { holdsTask } from '../../../../cluster/codec/records.js';
+import { Needs } from '../../../../cluster/commands/tasks/purge.js';
+import {
+  isOlderThan,
+  type PurgeSlice,
+  selectPurge,
+} from '../../../../cluster/queries/tasks/retention.js';
+import { findTask } from '../../../../cluster/queries/views.js';
+import type { SlotGroup } from '../../../../cluster/state/tasks/pack-header.js';
+import { EVERYTHING, inScope, scopeOf } from '../../../../model/access/scope.js';
+import { taskId } from '../../../../model/ids.js';
+import { getSelectedKind, matchesKind } from '../../../../model/tasks/kind.js';
+import type { Replica } from '../../../replica/replica.js';
+import { requireQueueInScope } from '../../../shared/roles.js';
+import { requireDuration } from '../../../tasks/options.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../propose.js';
+import { requireLeadership } from '../read-consistency.js';
+import { deleteMembers } from '../workflows/cascades.js';
+
+/** The time limit of one call. If tasks remain, the caller repeats the call. */
+const MAX_CALL_MS = 1000;
+const FIRST_FINISHED_SEQ = 1;
+
+/**
+ * Members are purged before their workflow, and keep their payloads in case the workflow is
+ * retried. This selects the payloads that are no longer needed.
+ */
+function selectPayloads({ state, finished: lookup }: Replica, from: number): PurgeSlice {
+  const needs = new Needs({ state, lookup });
+  const isDeleted = (slot: SlotGroup): boolean => slot.state === 'deleted';
+  return selectPurge(state, lookup, from, isDeleted, (slot) => needs.hasUnusedPayload(slot));
+}
+
+/** Selects each slice only when it is needed, from the state at that moment. */
+function* walkFinished(
+  replica: Replica,
+  select: (from: number) => PurgeSlice,
+): Iterable<PurgeSlice> {
+  let from: number | null = FIRST_FINISHED_SEQ;
+  while (from !== null) {
+    requireLeadership(replica);
+    const slice: PurgeSlice = select(from);
+    from = slice.next;
+    yield slice;
+  }
+}
+
+export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
+  const { retryWindowMs } = config.limits;
+  return implement({
+    purgeTasks: async ({ body }, { caller }) => {
+      const minAgeMs = requireDuration('olderThan', body.olderThan);
+      if (body.queue !== undefined) requireQueueInScope(caller, body.queue);
+      await replica.read();
+      const now = requireLeadership(replica).time.nowMs();
+      const deadline = clock.nowMs() + MAX_CALL_MS;
+
+      // A SlotGroup summarizes slots that have the same kind, queue and state.
+      const isDue = ({ kind, queue, state, finishedAt }: SlotGroup): boolean =>
+        holdsTask(state) &&
+        matchesKind(getSelectedKind(body), kind) &&
+        inScope(scopeOf(caller), queue) &&
+        (body.state === undefined || state === body.state) &&
+        (body.queue === undefined || queue === body.queue) &&
+        isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
+
+      const selectTasks = (from: number) =>
+        selectPurge(replica.state, replica.finished, from, isDue);
+      const passes = [selectTasks];
+      // A deleted task has no queue to check a scope against, so a scoped caller purges no
+      // payloads.
+      if (scopeOf(caller) === EVERYTHING) passes.push((from) => selectPayloads(replica, from));
+
+      let purged = 0;
+      let hasProposed = false;
+      for (const select of passes) {
+        // A slice has all numbers up to `upTo`, plus those in `seqs`. `slots` is their count.
+        for (const { upTo, seqs, slots } of walkFinished(replica, select)) {
+          if (slots === 0) {
+            await replica.work.yield('request');
+            continue;
+          }
+
+          // Each call deletes at least one slice, because the next call begins at the start again.
+          if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
+          await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
+          hasProposed = true;
+          if (select === selectTasks) purged += slots;
+        }
+      }
+
+      return { purged, more: false };
+    },
+
+    deleteTask: async ({ params: { id } }, { caller }) => {
+      // Read the task before it is gone, because a workflow's task lists the members to delete.
+      const task = findTask(replica.state, taskId(id), replica.finished);
+      const outcome = await proposeOrThrow(
+        replica,
+        { type: 'deleteTask', taskId: taskId(id), retryWindowMs },
+        caller,
+      );
+      if (task !== null) await deleteMembers(replica, task, retryWindowMs, caller);
+      return { revision: outcome.revision };
+    },
+  });
+}

@@ -1,0 +1,329 @@
+/** The routes that submit, read and change tasks. bulk/ changes many tasks by a filter. */
+
+import { listUnusedSignals } from '../../../../cluster/queries/steps/history.js';
+import { checkpointViews } from '../../../../cluster/queries/steps/views.js';
+import { taskBytes } from '../../../../cluster/state/sizes.js';
+import { canSee, inScope, scopeOf } from '../../../../model/access/scope.js';
+import type { Command } from '../../../../model/command.js';
+import { getCorrectedMs, toOptionTime } from '../../../../model/dates.js';
+import { taskId as toTaskId } from '../../../../model/ids.js';
+import { TIME_ADVICE } from '../../../../model/options/types.js';
+import type { Call } from '../../../../model/repeated-call.js';
+import { MAX_HISTORY_BYTES } from '../../../../model/steps/history.js';
+import type { Task } from '../../../../model/task.js';
+import type { WallTime } from '../../../../model/time.js';
+import { getCause } from '../../../../model/workflow.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { SubmitResult, TaskView } from '../../../../protocol/schemas/tasks.js';
+import { explain } from '../../../../scheduler/explain/explain.js';
+import type { Replica } from '../../../replica/replica.js';
+import { weighPackReads } from '../../../shared/pack-reads.js';
+import { measureValue } from '../../../shared/value-size.js';
+import { toDate } from '../../../summaries/services.js';
+import { TaskIds } from '../../../tasks/ids.js';
+import { requireDuration, timeMs } from '../../../tasks/options.js';
+import { type CallContext, implement } from '../../api.js';
+import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
+import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.js';
+import { findRecordedCall, identifyCall } from '../repeated-calls.js';
+import { listOrRetryDependents } from '../workflows/cascades.js';
+import { taskFilter } from './filter.js';
+import { createListSource, readTaskPage, type TaskPageOptions } from './list.js';
+import { awaitResults, submitOne } from './submit.js';
+import { submitMany } from './submit-many.js';
+import { createWaitTest, endsWait, readTaskView, toTaskView } from './view.js';
+
+const MAX_CHECKPOINT_ROWS = 1000;
+/** The `runAt` of a task that may start at once. */
+const RUN_NOW = 0;
+const NON_BASE64_CHARACTER = /[^\w+/=\r\n-]/;
+
+/** `2026-12-24 17:00:00` */
+const formatTime = (at: WallTime): string =>
+  new Date(at).toISOString().slice(0, 19).replace('T', ' ');
+
+export const taskHandlers = (options: HandlersOptions) => ({
+  ...submitHandlers(options),
+  ...readHandlers(options),
+  ...changeHandlers(options),
+  ...stepHandlers(options),
+});
+
+const getView = (replica: Replica, caller: CallContext['caller'], id: string): TaskView =>
+  readTaskView(replica, caller, requireTask(replica, id, caller));
+
+function submitHandlers({ replica, config, clock, random }: HandlersOptions) {
+  const submitDeps = {
+    replica,
+    ids: new TaskIds(clock, random),
+    maxTaskBytes: config.limits.maxTaskBytes,
+  };
+
+  return implement({
+    submitTask: async ({ query, body }, context) => {
+      const waitMs = requireDuration('wait', query.wait);
+      const results: [SubmitResult] = [await submitOne(submitDeps, body, context.caller ?? null)];
+      if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
+      return results[0];
+    },
+
+    submitTasks: async ({ query, body }, context) => {
+      const waitMs = requireDuration('wait', query.wait);
+      const results = await submitMany(submitDeps, body, context.caller ?? null);
+      if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
+      return { results };
+    },
+  });
+}
+
+function readHandlers({ replica, clock }: HandlersOptions) {
+  const listSource = createListSource(replica, clock);
+
+  return implement({
+    listTasks: async ({ query }, { caller }) => {
+      await untilConsistent(replica, query.consistency);
+      // This marks the latest submit or retry, so all tasks up to it are on disk after the flush.
+      const { queuedSeq } = replica.state;
+      // A page's order comes from disk, so flush first. A stale list can miss the newest tasks.
+      if (query.consistency !== 'stale') {
+        await replica.flush();
+        // One flush can release many waiting lists, so yield to keep them from all running at once.
+        await listSource.yieldLoop();
+      }
+
+      const accepts = createWaitTest(replica, query);
+      const pageOptions: TaskPageOptions = {
+        filter: taskFilter(query, replica.state.clockSegments, scopeOf(caller)),
+        ...(accepts && { accepts }),
+        onlyUnfinished: query.state === 'unfinished',
+        fingerprint: query.fingerprint,
+        limit: query.limit ?? DEFAULT_PAGE_SIZE,
+        order: query.order ?? null,
+      };
+      const { tasks, next, lastScannedAt } = await readTaskPage(
+        listSource,
+        pageOptions,
+        parseCursor(replica, query.cursor),
+        queuedSeq,
+      );
+
+      const { revision } = replica.state;
+      return {
+        tasks: tasks.map((task) => toTaskView(replica, caller, task)),
+        cursor: formatCursor(replica, next),
+        lastScannedAt: lastScannedAt === null ? null : toDate(replica, lastScannedAt),
+        revision,
+      };
+    },
+
+    getTask: async ({ params, query }, context) => {
+      await untilConsistent(replica, query.consistency);
+      const task = requireTask(replica, params.id, context.caller);
+      const waitMs = requireDuration('wait', query.wait);
+      const { progressAfter } = query;
+      if (waitMs === 0 || endsWait(task, progressAfter))
+        return readTaskView(replica, context.caller, task);
+
+      const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
+      if (waiters.full)
+        throw new QuorateError(
+          'overloaded',
+          `${waiters.size} calls are waiting for tasks here already: ask again without wait`,
+          1000,
+        );
+
+      // There is no await between requireTask() and wait(), so no change is missed.
+      await waiters.wait(toTaskId(params.id), waitMs, context.signal);
+      // One log entry can end thousands of waits, so take turns in the work queue.
+      await replica.work.yield('request');
+      // If a snapshot is replacing the state, wait until that is over.
+      if (replica.isReplacing) await replica.read();
+      return getView(replica, context.caller, params.id);
+    },
+
+    explainTask: async ({ params }, { caller }) => {
+      await replica.read();
+      return explainTask(replica, requireTask(replica, params.id, caller), caller);
+    },
+  });
+}
+
+function explainTask(replica: Replica, task: Task, caller: CallContext['caller']) {
+  // If leadership has moved meanwhile, the state is current but connections are unknown.
+  const { leadership, state, recorder } = replica;
+
+  const getRecentWaits = (queue: string) => {
+    const { started, meanWaitMs, maxWaitMs } = recorder.summarize(queue, replica.clusterMs());
+    if (meanWaitMs === null || maxWaitMs === null) return null;
+    return { count: started, meanMs: meanWaitMs, maxMs: maxWaitMs };
+  };
+
+  const describeFormerWorkers = (handler: string): string => {
+    const last = leadership?.handlerHistory.last(handler, leadership.time.nowMs());
+    if (last == null) return '';
+    const withoutSeconds = formatTime(toDate(replica, last.untilMs)).slice(0, 16);
+    return `${last.workers} had it until ${withoutSeconds} UTC`;
+  };
+
+  return explain(state, task, {
+    nowMs: replica.clusterMs(),
+    scheduler: leadership?.placement.scheduler ?? null,
+    getRecentWaits,
+    canSee: (queue) => inScope(scopeOf(caller), queue),
+    listUnusedSignals: (receiver) =>
+      listUnusedSignals({ state, lookup: replica.finished }, receiver),
+    describeFormerWorkers,
+    time: (at) => `${formatTime(toDate(replica, at))} UTC`,
+  });
+}
+
+function changeHandlers({ replica }: HandlersOptions) {
+  /** The calls that are still busy with the dependents of a retried task, by their keys. */
+  const cascades = new Map<string, Promise<string[]>>();
+
+  /** A long cascade can outlast its try. The repeat must not retry the same tasks beside it. */
+  function joinOrBegin(call: Call | undefined, begin: () => Promise<string[]>): Promise<string[]> {
+    if (call === undefined) return begin();
+    const cascade = cascades.get(call.key) ?? begin().finally(() => cascades.delete(call.key));
+    cascades.set(call.key, cascade);
+    return cascade;
+  }
+
+  return implement({
+    cancelTask: async ({ params, body }, { caller }) => {
+      // The task's size counts for this proposal, because a cancel writes it again as a finished
+      // task.
+      const task = replica.state.tasks.get(toTaskId(params.id));
+      const command: Command = {
+        type: 'cancel',
+        taskId: toTaskId(params.id),
+        reason: body.reason ?? '',
+        ...(body.force === true && { force: true }),
+        ...(body.unlessJoined && { unlessJoined: true }),
+      };
+      const bytes = task && taskBytes(task) + weighPackReads(replica.state)(task.id);
+      const outcome = await proposeOne(replica, command, caller, bytes);
+
+      const isRepeat = outcome.code === 'taskFinished' && outcome.state === 'cancelled';
+      // With `unlessJoined`, a task that another caller has also submitted is not cancelled.
+      const isLeftToOthers = outcome.code === 'stale';
+      if (!isRepeat && !isLeftToOthers) requireSuccess(outcome, { replica, command, caller });
+      return getView(replica, caller, params.id);
+    },
+
+    retryTask: async ({ params, query }, context) => {
+      await replica.read();
+      const { caller = null } = context;
+      const task = requireTask(replica, params.id, caller);
+      const { abortedSteps } = query;
+      const call = identifyCall(context, `retry ${task.id}`);
+      const cause = getCause(task) ?? task.id;
+
+      const retriesDependents = query.dependents === 'retry';
+      const command: Command = {
+        type: 'retry',
+        taskId: task.id,
+        ...(retriesDependents && { dependents: true }),
+        ...(query.checkpoints === 'drop' && { fresh: true }),
+        ...(abortedSteps && { abortedSteps }),
+        ...(call && { call: { ...call, cause } }),
+      };
+      const outcome = await proposeOne(replica, command, caller, taskBytes(task));
+      const hadSucceeded = outcome.code === 'taskFinished';
+      if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
+
+      const view = getView(replica, caller, params.id);
+      // A failover may have interrupted an earlier try between the task and its dependents. The
+      // repeat then continues with the dependents that had ended before that try.
+      const recorded = findRecordedCall(replica, call);
+      const retry = {
+        taskId: task.id,
+        cause: recorded?.cause ?? cause,
+        lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
+      };
+      const dependents = await joinOrBegin(call, () =>
+        listOrRetryDependents(replica, retry, retriesDependents, caller),
+      );
+      // A task that has succeeded is no error if dependents were retried: an earlier retry of the
+      // task may have left them out.
+      const hasRetriedDependents = retriesDependents && dependents.length > 0;
+      if (hadSucceeded && !hasRetriedDependents)
+        requireSuccess(outcome, { replica, command, caller });
+      return dependents.length === 0 ? view : { ...view, dependents };
+    },
+
+    updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
+      if (priority === undefined && runAt === undefined)
+        throw fieldError([], 'give priority, runAt or both');
+      const dateMs = runAt === undefined || runAt === 'now' ? RUN_NOW : timeMs(runAt);
+      if (Number.isNaN(dateMs))
+        throw fieldError(
+          ['runAt'],
+          `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
+        );
+
+      const task = replica.state.tasks.get(toTaskId(id));
+      if (task?.options.kind === 'workflow' && canSee(scopeOf(caller), task))
+        throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
+      if (task?.options.kind === 'instance' && canSee(scopeOf(caller), task))
+        throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
+
+      const { clockSegments } = replica.state;
+      const startTime = runAt !== undefined && {
+        runAt: dateMs === RUN_NOW ? RUN_NOW : toOptionTime(clockSegments, dateMs),
+        correctedMs: getCorrectedMs(clockSegments),
+      };
+      const command: Command = {
+        type: 'updateTask',
+        taskId: toTaskId(id),
+        ...(priority !== undefined && { priority }),
+        ...startTime,
+      };
+      await proposeOrThrow(replica, command, caller, task && taskBytes(task));
+      return getView(replica, caller, id);
+    },
+  });
+}
+
+/** The routes for the signals, sleeps and checkpoints of handlers that use steps. */
+function stepHandlers({ replica, config }: HandlersOptions) {
+  return implement({
+    signalTask: async ({ params, body: { name, requestId, ...given } }, { caller }) => {
+      const maxBytes = Math.min(config.limits.maxTaskBytes, MAX_HISTORY_BYTES);
+      const measured = measureValue(given, maxBytes);
+      if (measured.code === 'invalidRequest') throw fieldError(['value'], `it ${measured.reason}`);
+      if (measured.code !== 'ok')
+        throw new QuorateError(measured.code, `the signal ${measured.reason}`);
+      if (typeof given.payload === 'object' && NON_BASE64_CHARACTER.test(given.payload.data))
+        throw fieldError(['payload', 'data'], 'it is not base64');
+
+      const { payload, bytes } = measured;
+      const command: Command = {
+        type: 'signal',
+        taskId: toTaskId(params.id),
+        name,
+        payload,
+        ...(requestId !== undefined && { requestId }),
+      };
+      return { revision: (await proposeOrThrow(replica, command, caller, bytes)).revision };
+    },
+
+    wakeTask: async ({ params, body: { name } }, { caller }) => {
+      const command: Command = { type: 'wake', taskId: toTaskId(params.id), name };
+      return { revision: (await proposeOrThrow(replica, command, caller)).revision };
+    },
+
+    listCheckpoints: async (
+      { params, query: { limit = MAX_CHECKPOINT_ROWS, cursor = null } },
+      { caller },
+    ) => {
+      await replica.read();
+      const reader = { state: replica.state, lookup: replica.finished };
+      const task = requireTask(replica, params.id, caller);
+      const { next, ...page } = checkpointViews(reader, task, limit, parsePosition(cursor));
+      return { ...page, cursor: next?.join('.') ?? null };
+    },
+  });
+}

@@ -1,0 +1,87 @@
+/**
+ * Adds to a stored task what depends on the caller or on the moment, such as why the task is
+ * waiting.
+ */
+
+import { taskWithDates } from '../../../../cluster/queries/dates.js';
+import { findRetryCause } from '../../../../cluster/queries/tasks/retrying.js';
+import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.js';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
+import { findDenial } from '../../../../model/access/permissions.js';
+import { inScope, scopeOf } from '../../../../model/access/scope.js';
+import { toWallTime } from '../../../../model/dates.js';
+import { taskId as toTaskId } from '../../../../model/ids.js';
+import type { PendingReason } from '../../../../model/queue.js';
+import { FINISHED, type Task } from '../../../../model/task.js';
+import {
+  isCondition,
+  matchesCondition,
+  matchesPendingFilter,
+} from '../../../../model/tasks/condition.js';
+import { summarizeError } from '../../../../model/tasks/error-text.js';
+import type { QueryOf } from '../../../../protocol/http.js';
+import type { TaskView } from '../../../../protocol/schemas/tasks.js';
+import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
+import type { Replica } from '../../../replica/replica.js';
+import { type Caller, redactFor } from '../../../shared/roles.js';
+
+export function getPendingReason(replica: Replica, id: string): PendingReason {
+  const { state, leadership } = replica;
+  const scheduler = leadership?.placement.scheduler ?? null;
+  // Falls back to `capacity`, because a listed task may have been assigned since it was read.
+  return findPendingReason(state, toTaskId(id), replica.clusterMs(), scheduler) ?? 'capacity';
+}
+
+/** Returns a predicate for the query's filters on why tasks wait, or null without such filters. */
+export function createWaitTest(
+  replica: Replica,
+  { state, pendingReason }: Pick<QueryOf<'listTasks'>, 'state' | 'pendingReason'>,
+): ((task: Task) => boolean) | null {
+  // A condition is a `state` such as `backlog` or `delayed`, which follows from why a task waits.
+  if (pendingReason === undefined && !isCondition(state)) return null;
+  return ({ id, status }) => {
+    const reason = status.state === 'pending' ? getPendingReason(replica, id) : null;
+    const retries = isRetrying(replica.state, id);
+    if (isCondition(state) && !matchesCondition(state, reason, retries)) return false;
+    if (pendingReason === undefined) return true;
+    return reason !== null && matchesPendingFilter(pendingReason, reason, retries);
+  };
+}
+
+/** A task as this caller may see it. */
+export function toTaskView(
+  replica: Replica,
+  caller: Caller | null,
+  snapshot: TaskSnapshot,
+): TaskView {
+  const { clockSegments } = replica.state;
+  const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
+  if (view.state === 'pending') view.pendingReason = getPendingReason(replica, view.id);
+
+  const { state, finished: lookup } = replica;
+  const id = toTaskId(view.id);
+  const cause = view.finishedAt === null ? findRetryCause({ state, lookup }, id) : null;
+  if (cause) {
+    const failedAt = toWallTime(clockSegments, cause.failedAt);
+    view.retrying = { step: cause.step, error: summarizeError(cause.error), failedAt };
+  }
+
+  // Hide the preempting task if it belongs to another team.
+  if (view.preemption?.by && !inScope(scopeOf(caller), view.preemption.by.queue))
+    view.preemption = { ...view.preemption, by: null };
+
+  // Whether the caller may change a workflow depends on what its members run. The view does not
+  // include that, so a client could not work out `canChange` itself.
+  const workflow = view.kind === 'workflow' ? findTask(state, id, lookup) : null;
+  if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;
+  return view;
+}
+
+/** Like `toTaskView`, for a task whose texts and payloads have yet to be read. */
+export const readTaskView = (replica: Replica, caller: Caller | null, task: Task): TaskView =>
+  toTaskView(replica, caller, taskView(replica.readTexts(task), replica.readPayload));
+
+/** Whether the task is finished, or has progress after the revision `progressAfter`. */
+export const endsWait = ({ status }: Task, progressAfter: number | undefined): boolean =>
+  FINISHED.has(status.state) ||
+  (progressAfter !== undefined && status.progress !== null && status.revision > progressAfter);

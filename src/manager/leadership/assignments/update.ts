@@ -1,0 +1,220 @@
+/**
+ * An *assignment* tells a worker everything that it needs to run one attempt of a task. The state
+ * does not store assignments, so the leader builds each from the task and its surroundings when
+ * sending it. A function named `with…` returns the extended assignment, which may be the same
+ * object. A function named `add…` only changes the assignment in place.
+ */
+import { sameJson } from '../../../cluster/codec/json.js';
+import { getApplication } from '../../../cluster/queries/deployments/applications.js';
+import { getStepKey, readHistory } from '../../../cluster/queries/steps/history.js';
+import { declaresPrefetch } from '../../../cluster/queries/tasks/prefetch.js';
+import {
+  getDependencyTraces,
+  hasResults,
+  type Reader,
+} from '../../../cluster/queries/workflows/workflows.js';
+import { getQueueSettings } from '../../../cluster/state/queues/table.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { toWallTime } from '../../../model/dates.js';
+import type { NodeId } from '../../../model/ids.js';
+import { EMPTY_MAP } from '../../../model/options/types.js';
+import { getGroupLimits, queueOf } from '../../../model/queue.js';
+import { paceOf, toTokenBucket } from '../../../model/queues/rate-limit.js';
+import {
+  type FullTask,
+  MAX_JSON_DEPTH,
+  TASK_OPTIONS,
+  type Task,
+  type TaskSpec,
+} from '../../../model/task.js';
+import { hasRule } from '../../../model/versions.js';
+import { arraySize, getArrayIndex, workflowOf } from '../../../model/workflow.js';
+import { fillRun, getCombination } from '../../../model/workflow-parameters.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { countCharacters, measureJson } from '../../shared/json-size.js';
+import { measureView } from '../../shared/page-size.js';
+import { withSecrets } from './secrets.js';
+import { withInstance, withRollout } from './services.js';
+import { withVolumes } from './volumes.js';
+
+/**
+ * Adds the parts of an assignment that depend on more than the task itself: the date of the submit,
+ * the rate limits, and the task's workflow or service. May modify `given`.
+ */
+export function withContext(given: Assignment, spec: FullTask, reader: Reader): Assignment {
+  const { state } = reader;
+  const application = getApplication(state, spec);
+  if (application !== '') Object.assign(given, { application });
+  addPrefetch(given, spec, state);
+  const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
+
+  if (spec.options.kind === 'instance') return withInstance(assignment, spec, state);
+  // Backups and restores of volumes share this kind. Only a restore is pinned to a node.
+  if (spec.options.kind === 'backup')
+    return { ...assignment, volumeTask: spec.options.pinnedNodeId === null ? 'backup' : 'restore' };
+  if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
+  return withJob(assignment, spec, reader);
+}
+
+function withJob(given: Assignment, spec: FullTask, { state, lookup }: Reader): Assignment {
+  addSubmit(given, spec, state);
+  const assignment = withRateLimits(given, spec, state);
+  if (spec.run.type === 'handler') addHistory(assignment, spec, { state, lookup });
+  // Only a task with dependencies, or in a workflow or array, has links.
+  if (spec.own.links === null) return withSecrets(assignment, spec, state);
+
+  const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
+  return {
+    // Parameters are filled in first: they can be part of the image name, which selects the login.
+    ...withSecrets(withParents(assignment, spec, state), spec, state),
+    ...(hasResults(state, spec) ? { hasResults: true } : null),
+    ...(dependencyTraces && { dependencyTraces }),
+  };
+}
+
+/**
+ * Marks a *prefetched* task, which is sent before its worker has a free slot. Also says how many
+ * slots the task needs, because a worker that prefetches counts its own slots. PERF: changes the
+ * assignment in place.
+ */
+function addPrefetch(assignment: Assignment, { options, status }: Task, state: ClusterState): void {
+  if (status.prefetch === 'waiting') Object.assign(assignment, { prefetched: true });
+  const { slots } = options.resources;
+  if (slots === 1) return;
+
+  const node = state.nodes.get(status.nodeId as NodeId);
+  if (node !== undefined && declaresPrefetch(node)) Object.assign(assignment, { slots });
+}
+
+/** A worker reads the rest of a longer history itself, so that an update stays small. */
+const FIRST_PAGE_BYTES = 32 << 10;
+/**
+ * A history with more entries than this is not sent with the assignment. The worker has to request
+ * it anyway, and may still have the first entries from an earlier run.
+ */
+const MAX_INLINE_ENTRIES = 32;
+
+/**
+ * Adds what the steps of a handler need, above all the *history*, which records the steps that
+ * earlier attempts have run. PERF: changes the assignment in place.
+ */
+function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
+  const { backoff } = task.options;
+  const stepKey = getStepKey(reader.state, task);
+  if (stepKey !== task.id) Object.assign(assignment, { stepKey });
+  if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
+  if (hasRule(reader.state, 'irreversibleSteps'))
+    Object.assign(assignment, { allowsIrreversible: true });
+
+  const { history: header, state } = task.status;
+  Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
+
+  const isEmpty = header === null || header.length + header.counts.value === 0;
+  if (isEmpty) return;
+  // The worker of a running attempt has its history already.
+  const maxBytes = state === 'running' || header.length > MAX_INLINE_ENTRIES ? 0 : FIRST_PAGE_BYTES;
+  const history = readHistory(reader, task, { from: 0, valuesFrom: 0 }, maxBytes);
+  Object.assign(assignment, { history });
+}
+
+/**
+ * Adds the queue, and the details of the submit that a handler can read from its context.
+ * PERF: leaves out empty fields, and modifies the assignment in place, because V8 gives each spread
+ * copy with a new field a hidden class of its own.
+ */
+function addSubmit(
+  assignment: Assignment,
+  { run, options: { queue, priority }, own: { group, labels }, submitted }: FullTask,
+  { clockSegments }: ClusterState,
+): void {
+  if (run.type !== 'handler') {
+    if (queue !== '') Object.assign(assignment, { queue });
+    return;
+  }
+  Object.assign(assignment, {
+    submittedAt: toWallTime(clockSegments, submitted.at),
+    ...(queue !== '' && { queue }),
+    ...(group !== '' && { group }),
+    ...(priority !== 0 && { priority }),
+    ...(labels !== EMPTY_MAP && { labels }),
+  });
+}
+
+/**
+ * Adds what a task inherits from its array and its workflow. These parents cannot finish before the
+ * task does, so they are still in `tasks`.
+ */
+function withParents(assignment: Assignment, spec: TaskSpec, { tasks }: ClusterState): Assignment {
+  const getParent = ({ own }: TaskSpec) => own.links?.parent && tasks.get(own.links.parent);
+  const arrayIndex = getArrayIndex(spec);
+  // The member of a workflow is the task itself, or the array of which the task is an element.
+  const member = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
+  const workflow = getParent(member);
+  const { array, inputs, matrix } = workflowOf(member) ?? {};
+
+  const values = {
+    ...(workflow && workflowOf(workflow)?.parameters),
+    ...(matrix && getCombination(matrix, arrayIndex as number)),
+  };
+
+  const hasValues = Object.keys(values).length > 0;
+  const extended = {
+    ...assignment,
+    // A member's id consists of the workflow's id, one separator, and the member's name.
+    ...(workflow && { workflowId: workflow.id, member: member.id.slice(workflow.id.length + 1) }),
+    ...(array && { arrayIndex: arrayIndex as number, arraySize: arraySize(array) }),
+  };
+
+  if (extended.run.type === 'handler')
+    return hasValues ? { ...extended, parameters: values } : extended;
+  const run = hasValues ? fillRun(extended.run, values) : extended.run;
+  if (inputs === undefined) return { ...extended, run };
+  const env = { ...run.env, QUORATE_ARRAY_INPUT: inputs[arrayIndex as number] as string };
+  return { ...extended, run: { ...run, env } };
+}
+
+function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterState): Assignment {
+  const name = queueOf(spec);
+  const settings = getQueueSettings(state.queues, name);
+  const groupLimit = getGroupLimits(settings, spec.own.group).rateLimit;
+  if (settings.rateLimit === null && groupLimit === null) return assignment;
+
+  // The cluster counts the starts of a quota, such as 1,000 a day, so the worker only paces them.
+  const rateLimits = [
+    settings.rateLimit && {
+      key: name,
+      ...toTokenBucket(paceOf(settings.rateLimit)),
+    },
+    groupLimit && {
+      key: `${name}/${spec.own.group}`,
+      ...toTokenBucket(paceOf(groupLimit)),
+    },
+  ].filter((limit) => limit !== null);
+  return { ...assignment, rateLimits };
+}
+
+/** The approximate size of an assignment as JSON. */
+export function assignmentBytes(assignment: Assignment): number {
+  const { run, headers, labels, rateLimits, parameters, history, config } = assignment;
+  const { secretValues, registryLogin } = assignment;
+
+  const parts = [
+    headers,
+    labels,
+    rateLimits,
+    parameters,
+    history,
+    config,
+    secretValues,
+    registryLogin,
+  ];
+
+  let bytes = OVERHEAD_BYTES + measureView(run);
+  for (const part of parts) {
+    if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH, countCharacters);
+  }
+  return bytes + PORT_BYTES * (assignment.instance?.staticPorts?.length ?? 0);
+}
+
+const OVERHEAD_BYTES = 200;
+const PORT_BYTES = 6;

@@ -1,0 +1,16 @@
+import type { ClusterState } from '../../../cluster/state/state.js';
+import type { TaskSpec } from '../../../model/task.js';
+import { toVolumeRef } from '../../../model/volume.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+
+/**
+ * Adds the ids of the volumes. A volume is neither moved nor deleted while a task is assigned to
+ * it.
+ */
+export const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: ClusterState) => ({
+  ...assignment,
+  volumes: spec.options.volumes.map((use) => ({
+    ...use,
+    ...toVolumeRef(volumes.byName.get(use.name) ?? { name: use.name, id: '' }),
+  })),
+});

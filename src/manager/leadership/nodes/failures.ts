@@ -1,0 +1,91 @@
+import { MIXED_WORK } from '../../../cluster/state/nodes/failure-rates.js';
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import type { NodeId } from '../../../model/ids.js';
+import type { FailureRate } from '../../../model/node.js';
+import { summarizeError } from '../../../model/tasks/error-text.js';
+import type { ClusterTime } from '../../../model/time.js';
+
+const INTERVAL_MS = 60_000;
+/** A quarter of an hour, of which the last minute is incomplete. */
+const INTERVALS = 15;
+const MAX_KEPT_FAILURES = 10;
+
+type AttemptFailed = Extract<ClusterEvent, { type: 'attemptFailed' }>;
+
+export interface NodeFailure extends Pick<AttemptFailed, 'taskId' | 'queue' | 'outcome'> {
+  readonly at: ClusterTime;
+  readonly error: string | null;
+}
+
+interface History {
+  /** Oldest first, without the intervals in which nothing failed. */
+  readonly intervals: { readonly interval: number; count: number }[];
+  /** Newest first. */
+  readonly last: NodeFailure[];
+}
+
+/**
+ * The attempts that failed on each node during this leadership. A list of failed tasks would miss
+ * most failures of a broken node, because the tasks are retried and succeed on other nodes.
+ */
+export class NodeFailures {
+  readonly #byNode = new Map<NodeId, History>();
+  readonly #rateErrors = new WeakMap<FailureRate, string>();
+
+  add(
+    { nodeId, taskId, queue, work, outcome, reason }: AttemptFailed,
+    { nodes, nowMs }: Pick<ClusterState, 'nodes' | 'nowMs'>,
+  ): void {
+    const node = nodes.get(nodeId);
+    // An exclusive attempt can end after its node was removed.
+    if (node === undefined) return;
+
+    const history = this.#byNode.get(nodeId) ?? { intervals: [], last: [] };
+    this.#byNode.set(nodeId, history);
+    const { intervals, last } = history;
+
+    const interval = Math.floor(nowMs / INTERVAL_MS);
+    const current = intervals.at(-1);
+    if (current?.interval === interval) current.count++;
+    else intervals.push({ interval, count: 1 });
+    if (intervals.length > INTERVALS) intervals.shift();
+
+    // Copied, because a slice would keep the whole stack trace in memory.
+    const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
+    last.unshift({ taskId, queue, outcome, error, at: nowMs });
+    if (last.length > MAX_KEPT_FAILURES) last.pop();
+
+    if (error === null) return;
+    // The state has a failure rate for each kind of *work* on the node, such as a handler. The rate
+    // for MIXED_WORK pools the kinds that have too few failures to be judged alone.
+    for (const rate of node.failureRates) {
+      if (rate.work === work || rate.work === MIXED_WORK) this.#rateErrors.set(rate, error);
+    }
+  }
+
+  /** How many attempts failed on the node in the last quarter of an hour. */
+  count(nodeId: NodeId, nowMs: ClusterTime): number {
+    const oldest = Math.floor(nowMs / INTERVAL_MS) - INTERVALS + 1;
+    let sum = 0;
+    for (const { interval, count } of this.#byNode.get(nodeId)?.intervals ?? []) {
+      if (interval >= oldest) sum += count;
+    }
+    return sum;
+  }
+
+  /** The latest failures of any age, newest first. */
+  last(nodeId: NodeId): readonly NodeFailure[] {
+    return this.#byNode.get(nodeId)?.last ?? [];
+  }
+
+  /**
+   * The last error of the kind of work that `rate` measures, even if other work has failed since.
+   */
+  lastError(rate: FailureRate): string | null {
+    return this.#rateErrors.get(rate) ?? null;
+  }
+
+  remove(nodeId: NodeId): void {
+    this.#byNode.delete(nodeId);
+  }
+}

@@ -1,0 +1,47 @@
+/** What the sender and the receiver of snapshots share (snapshots.ts). */
+import type { LogIndex, ServerId, Term } from '../../../../raft/ids.js';
+import type { InstallSnapshot } from '../../../../raft/message.js';
+import type { Storage, StorageError } from '../../../../storage/storage.js';
+import type { Clock } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
+import type { PeerTransport } from '../../peers/transport.js';
+
+export interface SnapshotHost {
+  readonly storage: Storage;
+  readonly transport: PeerTransport;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly self: ServerId;
+  getName(server: ServerId): string;
+  /** `alive`: the replica has not stopped. `installing`: a snapshot is replacing the state. */
+  status(): {
+    readonly alive: boolean;
+    readonly term: Term;
+    readonly commit: LogIndex;
+    readonly installing: boolean;
+  };
+  /** The index of the oldest entry in the log. */
+  firstIndex(): LogIndex;
+  /** Called when a stream to `to` has ended. */
+  sent(to: ServerId, ok: boolean): void;
+  /** Steps the core and runs its effects at once. Returns whether it installs the snapshot. */
+  install(message: InstallSnapshot): boolean;
+  /** Staging or reading the state failed. Fatal like any disk error (raft/README.md, R4). */
+  diskFailed(error: StorageError): void;
+  /** Whether the disk has space for another chunk. */
+  hasSpace(): boolean;
+  /** Whether this peer reports that it had no space for the last snapshot. */
+  isTooLargeFor(to: ServerId): boolean;
+}
+
+export type SnapshotStats = {
+  sent: number;
+  received: number;
+  receiveFailures: number;
+  /** Streams that continued where an earlier one broke. */
+  resumed: number;
+  installed: number;
+};
+
+/** The stream must not be continued. */
+export class AbandonedStreamError extends Error {}

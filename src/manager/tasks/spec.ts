@@ -1,0 +1,180 @@
+/** Checks the request for a task, and converts that request into the task that is stored. */
+
+import { toStoredValue } from '../../cluster/codec/payload.js';
+import { findGatedOption } from '../../cluster/commands/cluster-version.js';
+import { specFromRequest } from '../../cluster/commands/tasks/spec.js';
+import { scopeOf } from '../../model/access/scope.js';
+import { getCorrectedMs, toOptionTime } from '../../model/dates.js';
+import type { TaskId } from '../../model/ids.js';
+import { type FullSpec, hasDates, MAX_JSON_DEPTH, type ParameterValues } from '../../model/task.js';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../model/tasks/attempts.js';
+import { compressedBytes } from '../../model/tasks/payload-size.js';
+import { withOptions } from '../../model/tasks/spec.js';
+import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { encodeText, isInline, limitedBytes } from '../../shared/payload.js';
+import type { Replica } from '../replica/replica.js';
+import { formatTooEarly } from '../shared/errors.js';
+import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../shared/json-size.js';
+import { type Caller, checkRunPermission } from '../shared/roles.js';
+import {
+  countOrderedWork,
+  hasLinks,
+  validateLinks,
+  validateOrderedWork,
+  withLinks,
+} from './dependencies.js';
+import type { TaskIds } from './ids.js';
+import { findMountConflict } from './mount-writers.js';
+import { timeMs, validateTaskOptions } from './options.js';
+import { validateReferences } from './parameters.js';
+import { validateRun } from './validate-run.js';
+
+/** The nesting levels that a request adds around the task's input. */
+const REQUEST_LEVELS = 2;
+/** The bytes that the log needs for each payload of an array, in addition to the payload's data. */
+const PAYLOAD_HEADER_BYTES = 160;
+
+export interface SubmitDeps {
+  readonly replica: Replica;
+  readonly ids: TaskIds;
+  readonly maxTaskBytes: number;
+}
+
+/** PERF: not an Error, because a request can have 10,000 rejected tasks. */
+export interface Rejection extends Partial<FieldProblem> {
+  readonly code: ErrorCode;
+  readonly detail: string;
+}
+
+/** Converts a request into the task that is stored. The request must have passed `validateTask`. */
+export const toTaskSpec = (
+  { state }: Replica,
+  request: TaskRequest,
+  id: TaskId,
+  caller: Caller | null,
+): FullSpec => {
+  // The callback converts dates to cluster time. A time of 0 means that the option is not set.
+  let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
+    time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
+  );
+
+  // `maxAttempts: 1` means at most once, unless the request itself also allows lost attempts.
+  if (request.maxAttempts === 1 && request.maxLostAttempts)
+    spec = withOptions(spec, { explicitMask: spec.options.explicitMask | EXPLICIT_LOST_ATTEMPTS });
+  // Record the clock's corrections so far, so that the dates can follow later corrections.
+  if (hasDates(spec.own))
+    spec = withOptions(spec, { correctedMs: getCorrectedMs(state.clockSegments) });
+
+  // A caller that sends plain JSON, or any text, leaves the encoding to this manager.
+  if (typeof spec.input === 'string') {
+    const input = encodeText(spec.input);
+    if (input !== spec.input) spec = { ...spec, input: toStoredValue(input) };
+  }
+
+  if (caller?.queues !== undefined) spec = withOptions(spec, { submitterScope: caller.queues });
+  return hasLinks(request) ? withLinks(spec, request, caller) : spec;
+};
+
+/** Returns the size of the task in bytes, or why it is rejected. */
+export function validateTask(
+  deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'> & {
+    /** True for the task of a schedule or service, whose mounts are checked along with its file. */
+    readonly isTemplate?: boolean;
+  },
+  request: TaskRequest,
+  id: TaskId,
+  caller: Caller | null,
+  workflow?: { readonly maxDependencies: number; readonly parameters: ParameterValues | undefined },
+): number | Rejection {
+  const denied = checkRunPermission(request, caller);
+  if (denied !== null) return toRejection(id, { path: [], reason: denied }, 'permissionDenied');
+
+  const { state, members } = deps.replica;
+  // An option is gated until the cluster has been upgraded to the version that introduced it.
+  const gatedOption = findGatedOption(request, state.version.number, members.versions.own);
+  if (gatedOption !== null) {
+    const reason = formatTooEarly(gatedOption, state.version);
+    return toRejection(id, { path: [], reason }, 'upgradeUnfinished');
+  }
+
+  const { rest, storedBytes, plainBytes } = splitPayloads(request);
+  const size = measureJson(rest, MAX_JSON_DEPTH + REQUEST_LEVELS);
+  if (size === TOO_DEEP) {
+    const reason = `it nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`;
+    return toRejection(id, { path: ['run', 'input'], reason });
+  }
+  if (size === NOT_A_NUMBER) {
+    const reason = 'it has a number that is too large for JSON (like 1e999): send it as a string';
+    return toRejection(id, { path: ['run', 'input'], reason });
+  }
+  if (largerThan(rest, size, deps.maxTaskBytes - plainBytes))
+    return {
+      code: 'bodyTooLarge',
+      detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
+    };
+
+  const invalid =
+    validateTaskOptions(request) ??
+    validateRun(request) ??
+    (request.run.type === 'handler' ? null : validateReferences(request, workflow?.parameters)) ??
+    validateConstraints(request.constraints) ??
+    (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
+    validateOrderedWork(countOrderedWork(deps.replica, request, size + storedBytes), 'array');
+  if (invalid !== null) return toRejection(id, invalid);
+
+  const isNewContainerJob =
+    request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id);
+  if (isNewContainerJob) {
+    const reason = findMountConflict(state, request, scopeOf(caller));
+    if (reason !== null)
+      return toRejection(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
+  }
+
+  return size + storedBytes;
+}
+
+/** Returns the request without its payloads, and the payloads' stored and expanded sizes. */
+function splitPayloads(request: TaskRequest) {
+  const { run, array } = request;
+  if (run.type !== 'handler' || (run.payload == null && array?.payloads === undefined))
+    return { rest: request, storedBytes: 0, plainBytes: 0 };
+
+  const rest = {
+    ...request,
+    run: { ...run, payload: null },
+    ...(array && { array: { ...array, payloads: null } }),
+  };
+
+  let storedBytes = compressedBytes(run.payload ?? '');
+  let plainBytes = limitedBytes(run.payload ?? '');
+  for (const payload of array?.payloads ?? []) {
+    const overhead = isInline(payload) ? 1 : PAYLOAD_HEADER_BYTES;
+    storedBytes += overhead + compressedBytes(payload);
+    plainBytes += overhead + limitedBytes(payload);
+  }
+  return { rest, storedBytes, plainBytes };
+}
+
+const toRejection = (
+  id: TaskId,
+  field: FieldProblem,
+  code: ErrorCode = 'invalidRequest',
+): Rejection => ({
+  code,
+  detail: `task ${id}: ${formatFieldProblem(field)}`,
+  ...field,
+});
+
+/** Rejects `in` and `notIn` without values, which could make a task wait forever. */
+function validateConstraints(constraints: TaskRequest['constraints']): FieldProblem | null {
+  if (constraints === undefined) return null;
+  for (const [index, { operator, values = [] }] of constraints.entries()) {
+    if ((operator === 'in' || operator === 'notIn') && values.length === 0)
+      return {
+        path: ['constraints', index, 'values'],
+        reason: `it is missing or empty: ${operator} compares the label with at least one value`,
+      };
+  }
+  return null;
+}

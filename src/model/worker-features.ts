@@ -1,0 +1,88 @@
+/**
+ * A worker ignores the fields of an assignment that it does not know, and the public protocol
+ * (docs/reference/worker-protocol.md) describes only some of them. So our own workers declare a
+ * *release mark* such as `release-0.12.0` among their features. A worker without that mark is a
+ * third party's, and gets no task that depends on the other fields.
+ */
+
+import type { NodeSpec } from './node.js';
+import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
+import { isSecretId } from './secret.js';
+import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './task.js';
+import { isOlderRelease } from './util/compare-releases.js';
+import { OLDEST_VERSION, VERSIONS } from './versions.js';
+
+const MARK_PREFIX = 'release-';
+const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);
+
+/** The release mark of this build's workers. */
+export const RELEASE_MARK = `${MARK_PREFIX}${VERSIONS.releases.at(-1)}`;
+
+export const isOwnWorker = (features: readonly string[] = []): boolean =>
+  features.some(isReleaseMark);
+
+const findRelease = (features: readonly string[] = []): string | undefined =>
+  features.find(isReleaseMark)?.slice(MARK_PREFIX.length);
+
+/** Whether this is one of our own workers, but of a release that this build does not support. */
+export function isWorkerTooOld(features: readonly string[] = []): boolean {
+  const release = findRelease(features);
+  // Only an unsupported worker declares `stopScope`, and such a worker may lack the mark.
+  if (release === undefined) return features.includes('stopScope');
+  return isOlderRelease(release, OLDEST_VERSION.release);
+}
+
+/**
+ * Whether the task has begun an irreversible step, and the worker is of 0.12.0. Such a worker skips
+ * the history entries that it does not know, and so would undo the steps that must stay.
+ */
+export function needsNewerWorker({ status }: Pick<Task, 'status'>, { capabilities }: NodeSpec) {
+  if (status.history?.irreversible === undefined) return false;
+  const release = findRelease(capabilities?.features);
+  return release !== undefined && isOlderRelease(release, '0.13.0');
+}
+
+/** The part of a task's `run` that matters for placement. Every stored run fits this type. */
+export type RunKind =
+  | WorkflowRun
+  | ({ readonly type: 'exec' } & Partial<Pick<ProgramOptions, 'stopScope'>>)
+  /** `toRunKind` replaces the options by the grants that they need. */
+  | ({ readonly type: 'container'; readonly grants?: readonly string[] } & EngineOptions)
+  | { readonly type: 'handler'; readonly name: string };
+
+/**
+ * The grants (options/engine.ts) that a container needs from its worker, such as `cap=NET_ADMIN`.
+ * Returns null if the run has no option for the container engine at all.
+ */
+export function findGrants(run: RunKind): readonly string[] | null {
+  if (run.type !== 'container') return null;
+  if (run.grants !== undefined) return run.grants;
+  return ENGINE_OPTION_NAMES.some((name) => name in run) ? listGrants(run) : null;
+}
+
+/** What the task needs that only our own workers support, in the words of `explain`, or null. */
+export function findOwnWorkerNeed({
+  run,
+  options: { kind, serviceId, application, secrets },
+}: {
+  readonly run: RunKind;
+  readonly options: Pick<SharedOptions, 'kind' | 'serviceId' | 'application' | 'secrets'>;
+}): string | null {
+  if (kind === 'backup') return 'backups of volumes';
+  // Placement does not see a service's files and its references to volumes, so any service counts.
+  if (serviceId !== null) return 'services';
+  if (secrets.some(isSecretId)) return 'the secrets of an application';
+  if (run.type === 'exec' && run.stopScope === 'main') return 'stopScope';
+  if (findGrants(run) !== null) return 'the options of this container';
+  // Such a container may need the application's registry login.
+  if (run.type === 'container' && application !== '') return 'the containers of an application';
+  return null;
+}
+
+/** Copies a run, with only the fields that decide which workers can execute it. */
+export function toRunKind(run: RunKind): RunKind {
+  if (run.type === 'handler') return { type: run.type, name: run.name };
+  if (run.type === 'exec' && run.stopScope) return { type: run.type, stopScope: run.stopScope };
+  const grants = findGrants(run);
+  return grants === null ? { type: run.type } : { type: 'container', grants };
+}

@@ -1,0 +1,25 @@
+/** How the command line and the dashboard describe a deployment in their lists. */
+import { toLocalName } from '../../model/application.js';
+import type { DeploymentView } from '../schemas/deployments.js';
+
+const VERBS = { create: 'add', update: 'change', remove: 'remove' } as const;
+const MAX_NAMED_CHANGES = 8;
+
+/** For example `change web (image, env.TAG), add schedule cleanup`. */
+export function describeChanges({ application, changes, rollbackTo }: DeploymentView): string {
+  const texts = changes.slice(0, MAX_NAMED_CHANGES).map(({ kind, id, action, fields, kept }) => {
+    const name = toLocalName(application, id);
+    const subject = kind === 'schedule' ? `schedule ${name}` : name;
+    if (rollbackTo !== null && kept !== null) return `leave ${subject} alone`;
+
+    const hasDetails = action === 'update' && fields.length > 0;
+    return `${VERBS[action]} ${subject}${hasDetails ? ` (${fields.join(', ')})` : ''}`;
+  });
+  if (changes.length > texts.length) texts.push(`and ${changes.length - texts.length} more`);
+
+  const list = texts.join(', ') || 'no changes';
+  return rollbackTo === null ? list : `back to ${describeTarget(rollbackTo)}: ${list}`;
+}
+
+export const describeTarget = (rollbackTo: number): string =>
+  rollbackTo === 0 ? 'what ran before deployment 1' : `deployment ${rollbackTo}`;

@@ -1,0 +1,14 @@
+/* The words for the health of managers, which the command line and the dashboard share. */
+import { pluralize } from '../../model/text/counts.js';
+import type { ManagerView } from '../schemas/managers.js';
+
+/** The API keeps the role of a dead manager, but people should see that the manager is gone. */
+export function formatManagerRole({ role, silentMs }: ManagerView): string {
+  const shouldBeConnected = role === 'follower' || role === 'learner';
+  return shouldBeConnected && silentMs > 0 ? 'unreachable' : role;
+}
+
+export const formatFailureTolerance = (count: number): string =>
+  count === 0
+    ? 'failure tolerance 0: the cluster will stop if a manager fails'
+    : `failure tolerance ${count}: ${pluralize(count, 'more manager')} may fail`;

@@ -1,0 +1,22 @@
+/** The wording about queues that managers, the command line and the dashboard share. */
+import { pluralize } from '../../model/text/counts.js';
+import type { StarvedBy } from '../schemas/queues.js';
+import { formatWords } from './run.js';
+
+/** The command that resumes a group. A group may be any text, so it is quoted for a shell. */
+export const formatResume = (queue: string, group: string): string =>
+  formatWords(['quorate', 'queues', 'resume', queue, '--group', group]);
+
+/** Names the queue that holds the slots, and says what would help. */
+export function formatStarvation(starvedBy: StarvedBy): string {
+  const { queue, running, runningElsewhere, advisedConcurrency } = starvedBy;
+  const cause = `Queue ${queue} holds the slots or other resources that these tasks need, with ${pluralize(running, 'running task')}.`;
+  if (advisedConcurrency === null)
+    return `${cause} There will be room when a running task ends, or if you add a worker.`;
+
+  const price =
+    runningElsewhere === undefined
+      ? ''
+      : ` That queue also runs ${pluralize(runningElsewhere, 'task')} elsewhere, and a limit would slow that work too. If that is too costly, add a worker that runs only the waiting tasks.`;
+  return `${cause}${price} To keep room free once those tasks end, limit that queue: quorate queues set ${queue} --concurrency ${advisedConcurrency}`;
+}

@@ -1,0 +1,94 @@
+import { errorToOutcome } from '../../errors.js';
+import { codedFailure, type ExecutionOutcome, failure } from '../../executor.js';
+import type { AttemptOutput } from '../../output.js';
+import { isResultPurged } from '../../results.js';
+import { DockerApiError, type DockerClient } from '../client.js';
+import { isSha256 } from '../images/image.js';
+import { ImagePullError } from '../images/pull.js';
+import { PolicyError } from '../policy.js';
+import { ExitUnreportedError } from './unreported-exit.js';
+
+export const NETWORK_NOT_FOUND = /network (\S+ )?not found/i;
+
+interface RejectedAttempt {
+  readonly docker: DockerClient;
+  /** The id of its container, or null if there is none. */
+  readonly id: string | null;
+  readonly image: string;
+  readonly output: AttemptOutput;
+}
+
+/** The outcome after the engine or this worker's policy rejected an attempt. Never rejects. */
+export async function toErrorOutcome(
+  error: Error,
+  attempt: RejectedAttempt,
+): Promise<ExecutionOutcome> {
+  // The result of one of the task's dependencies is no longer stored.
+  if (isResultPurged(error)) return errorToOutcome(error);
+  if (error instanceof PolicyError)
+    return codedFailure(error.code, error.message, {
+      nonRetryable: error.code !== 'mountMissing' && error.code !== 'networkMissing',
+    });
+  if (error instanceof ImagePullError)
+    return codedFailure(error.code, error.message, {
+      nonRetryable: error.code === 'imageNotFound',
+    });
+  if (error instanceof ExitUnreportedError)
+    return codedFailure('exitUnreported', error.message, attempt.output.result());
+  if (error instanceof DockerApiError) return explainApiError(error, attempt);
+  return failure(`the container could not be run: ${error.message}`);
+}
+
+/** The engines have no error codes, so the cause is recognized by its message. */
+async function explainApiError(
+  { status, message }: DockerApiError,
+  { docker, id, image, output }: RejectedAttempt,
+): Promise<ExecutionOutcome> {
+  if (/no such image/i.test(message))
+    return codedFailure(
+      'imageNotFound',
+      isSha256(image)
+        ? `image ${image} is not on this node any more: load it again, or deploy a build under a new tag`
+        : `image ${image} is not on this node, and the task does not allow pulling it`,
+      { nonRetryable: true },
+    );
+  if (/no such container/i.test(message))
+    return codedFailure(
+      'containerRemoved',
+      'the container was removed from outside while its task ran',
+      output.result(),
+    );
+  if (/bind source path does not exist/i.test(message))
+    return codedFailure(
+      'mountMissing',
+      `a file or directory to mount does not exist on this node: ${message}`,
+    );
+  if (NETWORK_NOT_FOUND.test(message))
+    return codedFailure(
+      'networkMissing',
+      `the container engine of this node has no such network: ${message}`,
+    );
+  if (/cannot assign requested address/i.test(message))
+    return codedFailure(
+      'containerNotStarted',
+      `the advertised address is not one of this machine: start its worker with --bind-address (${message})`,
+    );
+
+  const isAboutProgram =
+    status === 400 || /executable|exec format|permission denied/i.test(message);
+  const exitCode = isAboutProgram ? await findStartExitCode(docker, id) : null;
+  return codedFailure(
+    'containerNotStarted',
+    `the container of ${image} could not be started: ${message}`,
+    { exitCode },
+  );
+}
+
+/** Like a shell, the engine sets 127 for a missing program and 126 for an unusable one. */
+async function findStartExitCode(docker: DockerClient, id: string | null): Promise<number | null> {
+  if (id === null) return null;
+  return docker.inspect(id).then(
+    ({ State }) => (State.ExitCode > 0 ? State.ExitCode : null),
+    () => null,
+  );
+}

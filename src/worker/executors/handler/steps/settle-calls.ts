@@ -1,0 +1,232 @@
+/**
+ * Turns the entries of a task's history into answers for its handler. To *answer* a call such as
+ * `step` or `sleep` means to settle the promise that the call has returned.
+ *
+ * Suppose that a handler calls the steps A and B in parallel, and that the history has the result
+ * of B at index 1 and that of A at index 2. `follow` queues both answers. The run (steps.ts) then
+ * calls `deliverNext` whenever the handler has reacted, so the handler gets B and then A, in
+ * every run. A cancel is an entry too, and is delivered when its index comes up.
+ */
+import type { HistoryEntry } from '../../../../model/steps/history.js';
+import type { SerializedValue } from '../../../../model/tasks/payload.js';
+import { decodeValue } from '../../../../shared/payload.js';
+import { StoppedError } from '../../errors.js';
+import { collectResults } from '../../results.js';
+import { AddedSteps } from './added-steps.js';
+import { type Call, type StepsHost, toWaitError } from './calls.js';
+import type { Phase } from './phase.js';
+import type { Replay } from './replay.js';
+import { Turns } from './replay-order.js';
+import type { Bodies } from './step-bodies.js';
+import { restoreError, type StoredError } from './stored-errors.js';
+import { restoreParts } from './stored-values.js';
+import type { UnansweredSteps } from './unsettled-calls.js';
+
+/** What the answers need of their run. */
+interface Run {
+  readonly phase: Phase;
+  readonly bodies: Bodies;
+  readonly unanswered: UnansweredSteps;
+  /** The calls that have no answer yet, by key. The run adds calls, and `Answers` removes them. */
+  readonly open: Map<string, Call>;
+  readonly calledNames: ReadonlySet<string>;
+  /** Asks the run for another turn. */
+  schedule(): void;
+  abort(error: unknown): void;
+  /** The handler has read a part of a step's value that could not be stored (stored-values.ts). */
+  onLostPartRead(step: string, error: Error): void;
+}
+
+export class Answers {
+  readonly #host: StepsHost;
+  readonly #replay: Replay;
+  readonly #run: Run;
+  readonly #addedSteps: AddedSteps;
+  readonly #turns = new Turns();
+  /** How far in the history earlier runs are known to have come. */
+  readonly #replayedThrough: number;
+  readonly #storedErrors = new Set<unknown>();
+  #seen = 0;
+  #beginsAt = 0;
+
+  constructor(host: StepsHost, replay: Replay, run: Run) {
+    this.#host = host;
+    this.#replay = replay;
+    this.#run = run;
+    this.#addedSteps = new AddedSteps(replay, run.open, run.calledNames);
+    this.#replayedThrough = replay.seen;
+  }
+
+  /** The handler's place in its history. It has not been given any entry from this index on. */
+  get seen(): number {
+    return this.#seen;
+  }
+
+  /**
+   * The value of `seen` after the last answer other than a step's result. Steps that follow each
+   * other therefore have the same `beginsAt`, and share one `begin` entry (step-bodies.ts).
+   */
+  get beginsAt(): number {
+    return this.#beginsAt;
+  }
+
+  /** Whether an earlier run has already come as far as the handler is now. */
+  get isReplaying(): boolean {
+    return this.#seen <= this.#replayedThrough;
+  }
+
+  /** Whether an answer is waiting for its turn, or is still being fetched. */
+  get hasQueued(): boolean {
+    return !this.#turns.isEmpty;
+  }
+
+  /**
+   * Whether the handler has got this error from its history, so that a replay would get it again.
+   */
+  isStoredError(error: unknown): boolean {
+    return this.#storedErrors.has(error);
+  }
+
+  restoreError(payload: SerializedValue): unknown {
+    return restoreError(decodeValue(payload) as StoredError, this.#host.errorClasses);
+  }
+
+  /** Acts on what the history says about an open call: answer it, let it wait, or run its body. */
+  follow(call: Call): void {
+    const { phase, bodies } = this.#run;
+    const stored = this.#replay.calls.get(call.key);
+    const outcome = stored?.outcome;
+
+    if (outcome) {
+      const turn = phase.isCancelled ? outcome.index : this.#addedSteps.assignTurn(call, outcome);
+      this.#turns.add(turn, () => this.#deliver(call, outcome.entry, outcome.index));
+    } else if (stored?.isInBackoff) {
+      bodies.backoffs.add(call);
+    } else if (call.kind === 'step') {
+      bodies.due.add(call);
+    }
+  }
+
+  /** Queues an answer that comes from `work` instead of the history. Other answers wait for it. */
+  queueWork<Value>(
+    work: Promise<Value>,
+    resolve: (value: Value) => void,
+    reject: Call['reject'],
+  ): void {
+    const supply = this.#turns.reserve();
+    void work
+      .then(
+        (value) => supply(() => resolve(value)),
+        (error) => supply(() => reject(error)),
+      )
+      .then(this.#run.schedule);
+  }
+
+  /**
+   * Whether the history has an earlier answer, for a call that this run has not made yet.
+   * Delivering the next answer now would change the order of the answers.
+   */
+  wouldSkipOutcome(): boolean {
+    const cancelIndex = this.#undeliveredCancelIndex ?? Number.POSITIVE_INFINITY;
+    const next = Math.min(this.#turns.nextIndex, cancelIndex);
+    return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.#seen, next);
+  }
+
+  /** Returns true if a cancel is the next answer, but must wait for steps (added-steps.ts). */
+  delayCancel(): boolean {
+    const { phase } = this.#run;
+    if (phase.isCancelled || !phase.isRunning || this.#replay.isUndoRun) return false;
+    return this.#addedSteps.delayCancel(this.#turns);
+  }
+
+  /** Gives the handler its next answer. Returns false if no answer is ready. */
+  deliverNext(): boolean {
+    const cancelIndex = this.#undeliveredCancelIndex;
+    if (cancelIndex !== null && this.#isCancelDue(cancelIndex)) {
+      this.deliverCancel(cancelIndex);
+      return true;
+    }
+    return this.#turns.deliverNext();
+  }
+
+  get #undeliveredCancelIndex(): number | null {
+    return this.#run.phase.isCancelled ? null : this.#replay.cancelIndex;
+  }
+
+  #isCancelDue(index: number): boolean {
+    if (this.#turns.hasAnswerBefore(index)) return false;
+    // A replay must first repeat the calls that the handler made before the cancel.
+    return this.#run.open.size > 0 || !this.isReplaying;
+  }
+
+  /**
+   * Tells the handler of the cancel at `index`. The managers end the open waits. A step that may
+   * already have begun still runs, so that the handler learns its outcome.
+   */
+  deliverCancel(index: number): void {
+    const { phase, bodies } = this.#run;
+    phase.cancel = new StoppedError('cancelled', 'cancelled');
+    this.#seen = Math.max(this.#seen, index + 1);
+    this.#beginsAt = this.#seen;
+
+    for (const call of bodies.onCancel(index)) this.rejectAsCancelled(call);
+    // An `undo` may use the handler's signal, so a cancel that is only replayed must not abort it.
+    if (!this.#replay.isUndoRun) this.#host.onCancel(phase.cancel);
+  }
+
+  /** Queues the cancel error as the answer to a call. */
+  rejectAsCancelled(call: Call): void {
+    const { phase, bodies, open, unanswered } = this.#run;
+    const wasDue = bodies.due.delete(call);
+    if (wasDue) open.delete(call.key);
+    bodies.backoffs.delete(call);
+
+    // If the run ends before this answer has had its turn, a step must still reject.
+    if (call.kind === 'step') unanswered.calls.add(call);
+    const supply = this.#turns.reserve();
+    supply(() => {
+      unanswered.calls.delete(call);
+      call.reject(phase.cancel);
+    });
+  }
+
+  /** Settles a call with its outcome, which is the entry at `index`. */
+  #deliver(call: Call, { kind, payload = 'null', code, error }: HistoryEntry, index: number): void {
+    const { phase, bodies, open, abort } = this.#run;
+    open.delete(call.key);
+    bodies.backoffs.delete(call);
+    // A step that delays a cancel is stored after it, but must not take the handler past it.
+    if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
+    if (kind !== 'step') this.#beginsAt = this.#seen;
+
+    const hasStepFailed = kind === 'failure';
+    const hasWaitFailed = code !== undefined;
+    if (code === 'cancelled' && phase.isCancelled) {
+      call.reject(phase.cancel);
+    } else if (hasStepFailed || hasWaitFailed) {
+      const thrown = hasStepFailed ? this.restoreError(payload) : toWaitError(call, error);
+      this.#storedErrors.add(thrown);
+      call.reject(thrown);
+    } else if (call.kind === 'sleep') {
+      call.resolve(undefined);
+    } else if (call.kind === 'children') {
+      // `runChildren` with an empty list starts nothing, and stores only a note as its outcome.
+      const isEmptyList = kind === 'note';
+      if (isEmptyList) call.resolve([]);
+      else this.queueWork(this.#readChildren(call.name), call.resolve, abort);
+    } else {
+      call.resolve(this.restoreValue(call, payload));
+    }
+  }
+
+  restoreValue(call: Call, payload: SerializedValue): unknown {
+    const parts = this.#replay.calls.get(call.key)?.parts ?? [];
+    const { errorClasses } = this.#host;
+    return restoreParts(decodeValue(payload), parts, errorClasses, this.#run.onLostPartRead);
+  }
+
+  async #readChildren(name: string): Promise<unknown[]> {
+    const results = await collectResults((cursor) => this.#host.port.readChildren(name, cursor));
+    return results.map(({ value }) => value);
+  }
+}

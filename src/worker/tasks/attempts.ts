@@ -1,0 +1,675 @@
+/*
+ * Starts and stops this node's attempts, and puts their outcomes into the outbox. An attempt is
+ * identified by its *epoch*, a number that is unique in the cluster. It takes these steps, and
+ * usually passes the first four without waiting:
+ *
+ *   start         wait until an older attempt of the same task has ended
+ *   #begin        wait for a slot if it is prefetched, or for its lease if it is exclusive
+ *   #reserve      wait for a thread or process of its executor
+ *   DeviceQueue   wait for its devices
+ *   #launch       hand it to the executor, and start its timeout
+ *   #onFinished   wait for any code that has outlived the stop timeout
+ *   #end          free its resources, queue its outcome, and begin its successor
+ *
+ * - No attempt starts twice, and each task has only one attempt beyond the first step.
+ * - An attempt can be stopped at any step. Its outcome is queued unless it is *superseded*, which
+ *   means that the cluster has given the attempt up.
+ */
+
+import { TransientMap } from '../../cluster/state/util/transient-map.js';
+import { type ErrorReport, formatErrorChain } from '../../model/tasks/error-text.js';
+import { HANDED_BACK } from '../../model/tasks/prefetch.js';
+import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
+import { type Clock, waitAtMost } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import {
+  type AdoptedAttempt,
+  asUnstarted,
+  createOutcome,
+  type ExecutionOutcome,
+  type StopReason,
+  stoppedBeforeStart,
+  stoppedOutcome,
+  stoppedState,
+  toReportedResult,
+} from '../executors/executor.js';
+import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import type { Devices } from '../resources/devices.js';
+import { InstanceAttempt } from '../services/instance.js';
+import type { ReplacementWait } from '../services/replacements.js';
+import { Attempt } from './attempt.js';
+import { AttemptCounts } from './attempt-counts.js';
+import { DeviceQueue } from './device-queue.js';
+import type { WorkerEmitter } from './events.js';
+import {
+  executorFailure,
+  type LaunchOptions,
+  launch,
+  openHistory,
+  StartingAttempt,
+} from './launch.js';
+import { Lease } from './leases.js';
+import type { TaskLogs } from './logs.js';
+import { blameLease, LEASE_EXPIRED, maskSecrets, toOutcomeItem } from './outcomes.js';
+import { PrefetchedAttempts } from './prefetched.js';
+import { RateGuard } from './rate-guard.js';
+import type { Outbox, OutcomeItem } from './reports.js';
+import type { ResultCache } from './result-cache.js';
+
+export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout'> {
+  readonly events: WorkerEmitter;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly devices: Devices;
+  readonly replacements: ReplacementWait;
+  /** Called when the set of devices that the worker offers has changed. */
+  readonly onDevicesChanged: () => void;
+  /** Returns the worker's slots. It is missing if the worker does not accept prefetched tasks. */
+  readonly getSlots?: (() => number) | undefined;
+}
+
+interface CloseOptions {
+  /** The upper limit of the time that an attempt gets to stop. */
+  readonly graceMs: number;
+  /** How long running attempts may continue before they are stopped. Default: 0. */
+  readonly drainMs?: number;
+  /**
+   * Leaves the attempts running that the worker's next process can adopt. The caller must then call
+   * `detach` at the end.
+   */
+  readonly keepsAdoptable: boolean;
+  /** Set if no other node can run the instances, so that they need not wait for replacements. */
+  readonly isLastNode?: boolean;
+}
+
+/** A task's code sees a drain as a shutdown. */
+const toStopReason = (cause: StopReason | 'drain'): StopReason =>
+  cause === 'drain' ? 'shutdown' : cause;
+
+export class Attempts {
+  readonly counts = new AttemptCounts();
+  readonly resultCache: ResultCache;
+  readonly prefetched: PrefetchedAttempts;
+  /** The slots that all attempts take up, including the attempts that are waiting to start. */
+  #usedSlots = 0;
+  readonly #options: AttemptsOptions & LaunchOptions;
+  readonly #outbox: Outbox;
+  readonly #logs: TaskLogs;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #events: WorkerEmitter;
+  readonly #byEpoch = new TransientMap<number, Attempt>();
+  /** The current attempt of each task. A newer attempt waits as its `successor`. */
+  readonly #byTask = new TransientMap<string, Attempt>();
+  readonly #rateGuard = new RateGuard();
+  /**
+   * Checks rate limits a second time, when an attempt gets its thread or process. Attempts that
+   * arrived far apart can get their processes at the same moment.
+   */
+  readonly #reservedRateGuard = new RateGuard();
+  readonly #deviceQueue: DeviceQueue;
+  readonly #idleWaiters: (() => void)[] = [];
+  /** The upper limit of the time that an attempt gets to stop. `close` lowers it. */
+  #maxGraceMs = Number.POSITIVE_INFINITY;
+  #closed = false;
+  /** Whether close() leaves adoptable attempts running. */
+  #keepsAdoptable = false;
+  /** Whether close() is still draining tasks, and is not waiting for instances yet. */
+  #drainsOnlyTasks = false;
+  #maxShutdownDelayMs = Number.POSITIVE_INFINITY;
+
+  constructor(options: AttemptsOptions) {
+    this.resultCache = options.resultCache;
+    this.#options = {
+      ...options,
+      rateGuard: this.#rateGuard,
+      resetTimeout: (epoch, next) => this.#resetTimeout(epoch, next),
+    };
+    this.#outbox = options.outbox;
+    this.#logs = options.logs;
+    this.#events = options.events;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+
+    this.#deviceQueue = new DeviceQueue({
+      devices: options.devices,
+      logger: options.logger,
+      launch: (attempt) => this.#launch(attempt),
+      refuse: (attempt, error) => this.#releaseUnstarted(attempt, error),
+      onDevicesChanged: options.onDevicesChanged,
+    });
+    this.prefetched = new PrefetchedAttempts({
+      clock: options.clock,
+      outbox: options.outbox,
+      getConnection: () => options.resultSource().connection,
+      countFreeSlots: () => (options.getSlots?.() ?? 0) - this.#usedSlots,
+      admit: (attempt) => this.#reserve(attempt),
+      handBack: (attempt) => {
+        // Set a stop reason, so that the attempt does not start if its reservation becomes ready.
+        attempt.stopReason = 'shutdown';
+        this.#releaseUnstarted(attempt, HANDED_BACK);
+        this.#wakeIfIdle();
+      },
+    });
+  }
+
+  /** The number of attempts, not counting prefetched attempts that are waiting for a slot. */
+  get size(): number {
+    return this.#byEpoch.size - this.prefetched.queued;
+  }
+
+  /** The longest time that an attempt here may take to stop, plus the wait for replacements. */
+  get stopTimeoutMs(): number {
+    let longest = 0;
+    for (const { assignment, run } of this.#byEpoch.values())
+      longest = Math.max(
+        longest,
+        run instanceof InstanceAttempt ? run.maxStopWaitMs + run.stopMs : assignment.stopTimeout,
+      );
+    return longest + this.#options.replacements.longestMs;
+  }
+
+  has(epoch: number): boolean {
+    return this.#byEpoch.has(epoch);
+  }
+
+  /**
+   * Returns the instance in which to run a command, or null if the attempt is no running instance.
+   */
+  findExecTarget(epoch: number): InstanceAttempt['execTarget'] {
+    const run = this.#byEpoch.get(epoch)?.run;
+    return run instanceof InstanceAttempt ? run.execTarget : null;
+  }
+
+  list(): Iterable<Attempt> {
+    return this.#byEpoch.values();
+  }
+
+  epochs(): Iterable<number> {
+    return this.#byEpoch.keys();
+  }
+
+  /** Lists the attempts that have not been superseded. */
+  held(): { taskId: string; epoch: number }[] {
+    const held: { taskId: string; epoch: number }[] = [];
+    for (const { assignment, isSuperseded } of this.#byEpoch.values()) {
+      if (!isSuperseded) held.push({ taskId: assignment.taskId, epoch: assignment.epoch });
+    }
+    return held;
+  }
+
+  /** Whether some attempt could outlive this process. */
+  get hasAdoptable(): boolean {
+    return [...this.#byEpoch.values()].some(({ isAdoptable }) => isAdoptable);
+  }
+
+  /** `adopted` is given if an earlier process of the worker has started the attempt's container. */
+  start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
+    if (this.#byEpoch.has(assignment.epoch)) return;
+    if (this.#closed) {
+      const outcome = stoppedOutcome('shutdown', 0);
+      this.#report(assignment, adopted === null ? asUnstarted(outcome) : outcome);
+      return;
+    }
+
+    if (adopted === null && !this.#tryChargeStart(assignment, this.#rateGuard)) {
+      const error = 'it reached its worker late, and would have exceeded the rate limit';
+      this.#report(assignment, asUnstarted(createOutcome('released', { error })));
+      return;
+    }
+
+    const attempt = new Attempt(assignment, adopted);
+    this.#byEpoch.set(assignment.epoch, attempt);
+    this.#usedSlots += attempt.slots;
+
+    const earlier = this.#byTask.get(assignment.taskId);
+    if (earlier === undefined) {
+      this.#begin(attempt);
+      return;
+    }
+    // Only the newest attempt of a task counts, so it replaces any successor that is waiting.
+    if (earlier.successor !== null) this.#remove(earlier.successor);
+    earlier.successor = attempt;
+    this.stop(earlier.assignment.epoch, 'superseded');
+  }
+
+  /**
+   * Tells an attempt to stop. The first reason counts, except that `superseded` overrides any
+   * other. The cause `drain` releases the task like `shutdown`, but the worker stays, and so it
+   * still waits for code that outlives the stop timeout.
+   */
+  stop(epoch: number, cause: StopReason | 'drain', maxGraceMs = this.#maxGraceMs): void {
+    const reason = toStopReason(cause);
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt === undefined) return;
+
+    const { assignment, run } = attempt;
+    if (reason === 'superseded') {
+      attempt.stopReason = reason;
+      this.#outbox.drop(epoch);
+    } else {
+      attempt.stopReason ??= reason;
+    }
+    if (cause === 'superseded' || cause === 'shutdown') attempt.abandon();
+
+    if (run === null) {
+      this.#stopWaitingAttempt(attempt, reason);
+      return;
+    }
+
+    const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
+    if (run instanceof InstanceAttempt)
+      run.unlistAndStop(reason, graceMs, this.#maxShutdownDelayMs);
+    else run.stop(reason, graceMs, this.#closed);
+    attempt.resultRequests?.abort();
+  }
+
+  /** Ends an attempt that has not been launched. */
+  #stopWaitingAttempt(attempt: Attempt, reason: StopReason): void {
+    const { assignment } = attempt;
+    this.#remove(attempt);
+    const current = this.#byTask.get(assignment.taskId);
+    if (current?.successor === attempt) current.successor = null;
+
+    const outcome = attempt.isLeaseLost
+      ? asUnstarted(createOutcome(stoppedState(reason), { error: LEASE_EXPIRED }))
+      : stoppedBeforeStart(reason, assignment.timeout);
+    // `rejected` says that no code has run, but an adopted attempt ran under the earlier process.
+    if (reason !== 'superseded')
+      this.#report(assignment, attempt.isAdopted ? { ...outcome, rejected: false } : outcome);
+
+    if (current === attempt) {
+      this.#byTask.delete(assignment.taskId);
+      this.#deviceQueue.delete(attempt);
+      if (attempt.successor !== null) this.#begin(attempt.successor);
+      this.#deviceQueue.serve();
+    }
+    this.#wakeIfIdle();
+  }
+
+  /** Returns a prefetched attempt to the cluster. An attempt that has started keeps running. */
+  handBack(epoch: number): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt !== undefined) this.prefetched.handBack(attempt);
+  }
+
+  /** Updates a running attempt with the fields of its assignment that can change. */
+  refresh({ epoch, instance }: Assignment): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt === undefined) return;
+    const { run } = attempt;
+    if (run instanceof InstanceAttempt) run.dependsOn = instance?.dependsOn ?? [];
+  }
+
+  /** Called when the managers have appended to the history of this attempt's task. */
+  onHistoryGrown(epoch: number, length: number): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt !== undefined) openHistory(attempt, this.#options).onGrown(length);
+  }
+
+  /**
+   * Reports an attempt that was stopped before its assignment reached this worker. The attempt
+   * never ran, but the cluster is waiting to hear that it has ended.
+   */
+  neverStarted({ taskId, epoch, reason }: StopRequest): void {
+    const { state, result, bytes } = createOutcome(stoppedState(toStopReason(reason)), {
+      error: `${reason === 'cancelled' ? reason : 'stopped'} before it was started`,
+    });
+    const hints = state === 'released' && { rejected: true };
+    this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result), ...hints }, bytes);
+  }
+
+  /**
+   * Stops starting attempts, and waits up to `drainMs` for the running attempts to finish. Those
+   * that remain are then stopped, with a grace period of at most `graceMs`.
+   */
+  async close(reason: 'shutdown' | 'superseded', options: CloseOptions): Promise<void> {
+    const { graceMs, drainMs = 0, keepsAdoptable, isLastNode = false } = options;
+    this.#closed = true;
+    this.#deviceQueue.close();
+    this.#keepsAdoptable = keepsAdoptable;
+    this.#drainsOnlyTasks = isLastNode;
+
+    this.#beginDrain(reason);
+    if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#waitUntilIdle());
+    this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
+
+    this.#drainsOnlyTasks = false;
+    this.#maxGraceMs = graceMs;
+    this.#maxShutdownDelayMs = isLastNode ? 0 : graceMs;
+    if (drainMs > 0 && !isLastNode) await this.#stopTasksAndAwaitReplacements(reason);
+    for (const [epoch, attempt] of [...this.#byEpoch]) {
+      if (!this.#isKept(attempt)) this.stop(epoch, reason);
+    }
+    await this.#waitUntilIdle();
+  }
+
+  /** Ends the attempts that are still waiting, and tells the running handlers of the close. */
+  #beginDrain(reason: StopReason): void {
+    if (reason === 'shutdown') this.prefetched.handBackAll();
+    for (const [epoch, { run }] of [...this.#byEpoch]) {
+      if (run === null) this.stop(epoch, reason);
+    }
+
+    for (const attempt of this.#byEpoch.values()) {
+      if (attempt.assignment.run.type === 'handler')
+        openHistory(attempt, this.#options).onWorkerClosing();
+    }
+    if (reason === 'shutdown') this.#options.executors.handler?.drain?.();
+  }
+
+  /** Warns that tasks will be interrupted. Call it after a drain, before stopping what is left. */
+  warnOfInterruption(epochs: Iterable<number>, drainMs: number): void {
+    const tasks = [...epochs]
+      .flatMap((epoch) => this.#byEpoch.get(epoch) ?? [])
+      .filter(({ assignment, isStopping }) => assignment.instance === undefined && !isStopping);
+    if (drainMs === 0 || tasks.length === 0) return;
+    this.#options.logger.log(
+      'warn',
+      `tasks that did not finish within ${drainMs} ms are interrupted: to wait longer, raise the timeout of close(), or --drain-timeout`,
+      { tasks: tasks.length },
+    );
+  }
+
+  /**
+   * Stops the tasks, and waits for the instances to be replaced on other nodes. All instances keep
+   * running until then, because an instance that awaits its replacement may need the others.
+   */
+  async #stopTasksAndAwaitReplacements(reason: StopReason): Promise<void> {
+    let hasInstance = false;
+    for (const [epoch, attempt] of [...this.#byEpoch]) {
+      if (attempt.assignment.instance === undefined) this.stop(epoch, reason);
+      else if (!attempt.isStopping && !this.#isKept(attempt)) hasInstance = true;
+    }
+    if (hasInstance) await this.#options.replacements.run(this.#waitUntilIdle());
+  }
+
+  /** Lists the names of the volumes that the attempts use. */
+  listVolumes(): string[] {
+    return [...this.#byEpoch.values()]
+      .flatMap(({ assignment }) => assignment.volumes ?? [])
+      .map(({ name }) => name);
+  }
+
+  /** Stops watching the attempts that close() has left running. */
+  detach(): void {
+    for (const { run, assignment } of this.#byEpoch.values()) {
+      run?.detach?.();
+      this.#logs.end(assignment, false);
+    }
+  }
+
+  /**
+   * Reports the attempts because the process is about to exit. `owner` has caused the exit, and
+   * ends with the given state and error. The other attempts are released.
+   */
+  onProcessExit(
+    owner: { readonly taskId: string; readonly epoch: number },
+    state: 'failed' | 'timedOut',
+    error: ErrorReport,
+  ): void {
+    this.prefetched.handBackAll();
+    for (const attempt of this.#byEpoch.values()) {
+      if (attempt.isAdoptable) continue;
+      const { assignment, mask, stopReason, lease } = attempt;
+      const { taskId, epoch, timeout } = assignment;
+      const output = this.#logs.end(assignment, false)?.result();
+      if (attempt.isSuperseded) continue;
+
+      const isOwner = epoch === owner.epoch && taskId === owner.taskId;
+      const holdsLease = lease !== null;
+      if (isOwner) {
+        const maskedError = mask?.error(error) ?? error;
+        this.#report(assignment, createOutcome(state, { ...output, ...maskedError }));
+      } else if (stopReason !== null) {
+        this.#report(assignment, stoppedOutcome(stopReason, timeout, output), holdsLease);
+      } else {
+        const outcome = createOutcome('released', {
+          error: `task ${owner.taskId} ended the worker`,
+        });
+        this.#report(assignment, outcome, holdsLease);
+      }
+    }
+  }
+
+  /** Whether `close` leaves this attempt running, for the worker's next process to adopt. */
+  #isKept(attempt: Attempt): boolean {
+    return this.#keepsAdoptable && attempt.isAdoptable;
+  }
+
+  /** Whether close() has nothing to wait for. */
+  get #isIdle(): boolean {
+    for (const attempt of this.#byEpoch.values()) {
+      if (this.#drainsOnlyTasks && attempt.run instanceof InstanceAttempt) continue;
+      if (!this.#isKept(attempt)) return false;
+    }
+    return true;
+  }
+
+  #waitUntilIdle(): Promise<void> {
+    if (this.#isIdle) return Promise.resolve();
+    return new Promise((resolve) => {
+      this.#idleWaiters.push(resolve);
+    });
+  }
+
+  #begin(attempt: Attempt): void {
+    const { assignment } = attempt;
+    this.#byTask.set(assignment.taskId, attempt);
+    if (assignment.prefetched) {
+      this.prefetched.add(attempt);
+      return;
+    }
+    if (assignment.leaseDuration === undefined) {
+      this.#reserve(attempt);
+      return;
+    }
+
+    const lease = new Lease(assignment, assignment.leaseDuration, {
+      connection: this.#options.resultSource().connection,
+      clock: this.#clock,
+      onAcquired: () => this.#reserve(attempt),
+      onExpiring: (graceMs) => this.#onLeaseExpiring(attempt, graceMs),
+    });
+    attempt.lease = lease;
+    attempt.resources = { ...NO_ATTEMPT_RESOURCES, lease: lease.shared };
+  }
+
+  /**
+   * Stops an exclusive attempt whose lease is about to expire. The task's code sees a shutdown, so
+   * if it completes its work during the grace period, the result counts.
+   */
+  #onLeaseExpiring(attempt: Attempt, graceMs: number): void {
+    const { taskId, epoch } = attempt.assignment;
+    this.#logger.log('warn', 'an exclusive attempt is stopped: its lease was not renewed', {
+      taskId,
+      epoch,
+    });
+
+    attempt.isLeaseLost = !attempt.isStopping;
+    if (attempt.run === null) {
+      this.stop(epoch, 'drain');
+    } else {
+      attempt.stopReason ??= 'shutdown';
+      attempt.run.stop(attempt.stopReason, graceMs);
+    }
+  }
+
+  #remove(attempt: Attempt): void {
+    const { assignment, lease, history, reservation } = attempt;
+    reservation?.release();
+    history?.close();
+    if (this.#byEpoch.has(assignment.epoch)) this.#usedSlots -= attempt.slots;
+    this.#byEpoch.delete(assignment.epoch);
+    this.prefetched.delete(attempt);
+    lease?.close();
+  }
+
+  #reserve(attempt: Attempt): void {
+    const { assignment } = attempt;
+    const executor = this.#options.executors[assignment.run.type];
+    attempt.reservation = executor?.reserve?.(assignment) ?? null;
+    if (attempt.reservation === null) this.#deviceQueue.add(attempt);
+    else void attempt.reservation.ready.then((refusal) => this.#onReserved(attempt, refusal));
+  }
+
+  #onReserved(attempt: Attempt, refusal: string | null): void {
+    if (attempt.isStopping) return;
+
+    // The items of a batch were charged as they arrived, and are meant to start together.
+    const isInBatch = attempt.reservation?.startsWithBatch === true;
+    if (refusal !== null) {
+      this.#releaseUnstarted(attempt, refusal);
+    } else if (isInBatch || this.#tryChargeStart(attempt.assignment, this.#reservedRateGuard)) {
+      this.#deviceQueue.add(attempt);
+    } else {
+      const error = 'it got its thread or process late, and would have exceeded the rate limit';
+      this.#releaseUnstarted(attempt, error);
+    }
+  }
+
+  /** Charges a start to the task's rate limits. Returns false if the start would exceed a limit. */
+  #tryChargeStart({ rateLimits }: Assignment, guard: RateGuard): boolean {
+    return !rateLimits || guard.admit(rateLimits, this.#clock.nowMs());
+  }
+
+  /** Returns a task whose code has not run to the cluster, without costing it an attempt. */
+  #releaseUnstarted(attempt: Attempt, error: string): void {
+    const { assignment, successor } = attempt;
+    this.#remove(attempt);
+    this.#byTask.delete(assignment.taskId);
+    this.#report(assignment, asUnstarted(createOutcome('released', { error })));
+    if (successor !== null) this.#begin(successor);
+  }
+
+  #launch(attempt: Attempt): void {
+    const { taskId, epoch, timeout, prefetched } = attempt.assignment;
+    if (prefetched && !this.prefetched.claim(attempt)) return;
+
+    this.counts.stats.started++;
+    attempt.startedAt = this.#clock.nowMs() - attempt.ranBeforeMs;
+    // Report `running` before the attempt starts. Otherwise this report could overwrite progress
+    // that a handler reports straight away.
+    const isReplay = (attempt.assignment.history?.length ?? 0) > 0;
+    // The leader would recall a prefetched task whose start it hears of too late.
+    if (isReplay && !prefetched) this.#outbox.resumed(taskId, epoch);
+    else this.#outbox.running(taskId, epoch, null);
+
+    // A handler runs up to its first `await` inside `launch`, and may close its own worker there.
+    // The attempt must already count as started, or it would be released while its code runs on.
+    const starting = new StartingAttempt();
+    attempt.run = starting;
+    attempt.run = launch(attempt, this.#options);
+    starting.handOver(attempt.run);
+
+    // PERF: most tasks have no timeout, and need no timer.
+    if (timeout > 0) this.#startTimeout(attempt, timeout - attempt.ranBeforeMs);
+    void attempt.run.done.then(
+      (outcome) => this.#onFinished(attempt, outcome),
+      (error) => this.#onFinished(attempt, executorFailure(attempt, error)),
+    );
+  }
+
+  #startTimeout(attempt: Attempt, ms: number): void {
+    attempt.timeoutTimer = this.#clock.after(ms, () =>
+      // If the task has had to wait because the cluster was full, the timeout is not its fault.
+      // Release it, so that it does not lose an attempt.
+      this.stop(attempt.assignment.epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
+    );
+  }
+
+  /** Cancels the timeout of an attempt. If `next` is 'running', the whole timeout begins again. */
+  #resetTimeout(epoch: number, next: 'paused' | 'running'): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (!attempt?.timeoutTimer || attempt.isStopping) return;
+    attempt.timeoutTimer.cancel();
+    if (next === 'running') this.#startTimeout(attempt, attempt.assignment.timeout);
+  }
+
+  #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
+    const { assignment } = attempt;
+    const outcome = blameLease(attempt, maskSecrets(attempt, unmasked));
+
+    attempt.timeoutTimer?.cancel();
+    attempt.resultRequests?.abort();
+    const hasSucceeded = outcome.state === 'succeeded' && !attempt.isSuperseded;
+    this.#logs.end(assignment, hasSucceeded);
+
+    const leftover = attempt.run?.leftover?.() ?? null;
+    if (leftover === null || attempt.isAbandoned) this.#end(attempt, outcome, leftover);
+    else void this.#endWhenStopped(attempt, outcome, leftover);
+  }
+
+  /**
+   * Delays the outcome until the attempt's leftover code has ended. The task keeps its slots and
+   * its unique key, and counts towards limits, for as long as any of its code runs.
+   */
+  async #endWhenStopped(
+    attempt: Attempt,
+    outcome: ExecutionOutcome,
+    leftover: Promise<void>,
+  ): Promise<void> {
+    const { taskId, epoch } = attempt.assignment;
+    this.#outbox.stuck(taskId, epoch, toReportedResult(outcome.result), outcome.bytes);
+    await attempt.waitForLeftover(leftover);
+    this.#end(attempt, outcome, attempt.isAbandoned ? leftover : null);
+  }
+
+  /**
+   * `leftover` is null unless some of the attempt's code still runs. It resolves when that ends.
+   */
+  #end(attempt: Attempt, outcome: ExecutionOutcome, leftover: Promise<void> | null): void {
+    const { assignment, successor } = attempt;
+    if (assignment.devices !== undefined) this.#deviceQueue.release(attempt, leftover);
+    this.#remove(attempt);
+    this.#byTask.delete(assignment.taskId);
+
+    if (attempt.isSuperseded) {
+      this.counts.stats.superseded++;
+      this.#logger.log('info', 'a superseded attempt has ended', {
+        taskId: assignment.taskId,
+        epoch: assignment.epoch,
+      });
+    } else {
+      const { startedAt = attempt.startedAt } = outcome;
+      const ranMs = Math.max(0, this.#clock.nowMs() - startedAt);
+      this.counts.countOutcome(attempt, outcome, ranMs);
+      this.#logHandlerFailure(assignment, outcome);
+
+      const reported = attempt.history?.toReported(outcome) ?? outcome;
+      const holdsLease = attempt.lease !== null && leftover !== null;
+      const item = this.#report(assignment, reported, holdsLease, ranMs);
+      const acceptsPrefetched = this.#options.getSlots !== undefined;
+      if (acceptsPrefetched) this.prefetched.onOutcome(attempt, item, reported.bytes);
+    }
+
+    if (successor !== null) this.#begin(successor);
+    this.#deviceQueue.serve();
+    this.#wakeIfIdle();
+  }
+
+  #logHandlerFailure(assignment: Assignment, { state, result }: ExecutionOutcome): void {
+    const { taskId, epoch, attempt, run } = assignment;
+    if (state !== 'failed' || run.type !== 'handler') return;
+    const fields = { taskId, epoch, attempt, handler: run.name, error: formatErrorChain(result) };
+    this.#logger.log('warn', 'a handler failed', fields);
+  }
+
+  /** `holdsLease` means that the attempt is exclusive, and that its code may still be running. */
+  #report(
+    assignment: Assignment,
+    outcome: ExecutionOutcome,
+    holdsLease = false,
+    ranMs?: number,
+  ): OutcomeItem {
+    const item = toOutcomeItem(assignment, outcome, holdsLease, ranMs);
+    this.#outbox.end(item, outcome.bytes, this.#events.prepare(assignment, outcome));
+    return item;
+  }
+
+  #wakeIfIdle(): void {
+    if (this.#idleWaiters.length > 0 && this.#isIdle) {
+      for (const resolve of this.#idleWaiters.splice(0)) resolve();
+    }
+  }
+}

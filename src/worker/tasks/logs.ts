@@ -1,0 +1,116 @@
+import { TransientMap } from '../../cluster/state/util/transient-map.js';
+import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import { AttemptOutput, toLogResponse } from '../executors/output.js';
+import { LogStore } from './log-store.js';
+import type { OutputPrinter } from './output-printer.js';
+
+/**
+ * The memory for the output of finished attempts. It is kept for late readers, because the cluster
+ * stores only the output of a task's last attempt.
+ */
+const MAX_FINISHED_BYTES = 4 << 20;
+
+/** The output of the attempts of this worker. Managers read it over the worker's connections. */
+export class TaskLogs {
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  /** By the attempt's epoch. */
+  readonly #running = new TransientMap<number, AttemptOutput>();
+  /** Oldest first. */
+  readonly #finished = new Map<number, { output: AttemptOutput; bytes: number }>();
+  #finishedBytes = 0;
+  #logStore: LogStore | null = null;
+  /** Null unless the output is also printed to the worker's stdout. */
+  readonly printer: OutputPrinter | null;
+
+  constructor(clock: Clock, logger: Logger, printer: OutputPrinter | null = null) {
+    this.printer = printer;
+    this.#clock = clock;
+    this.#logger = logger;
+  }
+
+  /** From now on, output that does not fit in memory is stored in this directory. */
+  storeIn(directory: string, maxBytes: number | null = null): void {
+    const clock = this.#clock;
+    const logger = this.#logger;
+    try {
+      this.#logStore = new LogStore({ directory, maxBytes, clock, logger });
+    } catch (error) {
+      logger.log(
+        'warn',
+        'logs of tasks cannot be stored on this disk: only their last part is kept, in memory',
+        { folder: directory, error: (error as Error).message },
+      );
+    }
+  }
+
+  get diskBytes(): number {
+    return this.#logStore?.bytes ?? 0;
+  }
+
+  close(): void {
+    this.#logStore?.close();
+    this.printer?.flush();
+  }
+
+  /** PERF: most attempts run handlers that write nothing, so this must be cheap. */
+  begin(assignment: Assignment): AttemptOutput {
+    const output = new AttemptOutput(assignment, this.#logStore, this.#clock);
+    if (this.printer !== null) {
+      // An adopted container's output may be read again from its beginning.
+      const earlier = this.#logStore?.find(assignment.taskId, assignment.epoch);
+      output.copyTo(this.printer.open(assignment, earlier?.total ?? 0));
+    }
+    this.#running.set(assignment.epoch, output);
+    return output;
+  }
+
+  /**
+   * Ends the output of an attempt. Unless the attempt has succeeded, the output is also written to
+   * disk, because the cluster may not store it.
+   */
+  end({ epoch, run }: Assignment, succeeded = true): AttemptOutput | null {
+    const output = this.#running.get(epoch);
+    if (output === undefined) return null;
+    this.#running.delete(epoch);
+    output.end(!succeeded);
+
+    // PERF: many handlers print nothing, so nothing is kept for them. A program's empty output is
+    // kept, because it shows a reader that nothing is missing.
+    if (output.total === 0 && run.type === 'handler') return output;
+    const afterSuccess = output.keptBytes < output.total ? 'truncated' : 'inResult';
+    this.#logStore?.markFinished(epoch, succeeded ? afterSuccess : 'unsuccessful');
+
+    this.#keepForLateReaders(epoch, output);
+    return output;
+  }
+
+  #keepForLateReaders(epoch: number, output: AttemptOutput): void {
+    this.#finished.set(epoch, { output, bytes: output.heldBytes });
+    this.#finishedBytes += output.heldBytes;
+    for (const [oldest, { bytes }] of this.#finished) {
+      if (this.#finishedBytes <= MAX_FINISHED_BYTES) break;
+      this.#finished.delete(oldest);
+      this.#finishedBytes -= bytes;
+    }
+  }
+
+  /** Returns null if this worker has no output of the attempt. Never rejects. */
+  async read({ taskId, epoch, from, waitMs, since }: LogRequest): Promise<LogResponse> {
+    const output = this.#running.get(epoch) ?? this.#finished.get(epoch)?.output;
+    if (output !== undefined) return output.read(from, waitMs, this.#clock, since);
+
+    const log = this.#logStore?.find(taskId, epoch) ?? null;
+    if (log === null) return null;
+    const sinceOffset = since === undefined ? null : await log.findSince(since);
+    // A negative position counts from the end of the log.
+    const position = from < 0 ? log.total + from : from;
+    return log.read(Math.max(sinceOffset ?? 0, position)).then(
+      (chunk) => toLogResponse(chunk, (to) => to >= log.total, sinceOffset),
+      () => null,
+    );
+  }
+}

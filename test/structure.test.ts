@@ -134,22 +134,22 @@ const LAYERS: Record<string, readonly string[]> = {
     'volumes',
     'services',
     'backups',
-    'task',
+    'tasks',
   ],
   'src/manager': [
     'shared',
     'overload',
     'keys',
-    'members',
+    'membership',
     'peers',
-    'cron',
+    'schedules',
     'leadership',
     'replica',
     'backups',
     'summaries',
     'alerts',
     'notify',
-    'specs',
+    'tasks',
     'services',
     'api',
     'bootstrap',
@@ -527,7 +527,7 @@ t.test('commands and their queries do not see packs, which differ between replic
     if (name !== undefined) broken.push(`${source.path} uses ${name}`);
     for (const { from } of source.imports) {
       const file = resolveImport(source, from) ?? '';
-      if (/\/(finished-pack|finished-index|pack-header|event-log)\.ts$/.test(file))
+      if (/\/(finished-pack|finished-index|pack-header|events\/log)\.ts$/.test(file))
         broken.push(`${source.path} imports ${file}`);
       if (file.startsWith('src/cluster/queries/'))
         reached.add(sources.find(({ path }) => path === file) as Source);

@@ -80,7 +80,12 @@ export const SUBJECTS: readonly Subject[] = [
     name: 'deployments',
     sources: [
       'src/model/deployment.ts',
-      'src/cluster/commands/deployments',
+      'src/cluster/commands/deployments/advance.ts',
+      'src/cluster/commands/deployments/begin.ts',
+      'src/cluster/commands/deployments/history.ts',
+      'src/cluster/commands/deployments/manual-changes.ts',
+      'src/cluster/commands/deployments/return-services.ts',
+      'src/cluster/commands/deployments/roll-back.ts',
       'src/cluster/queries/deployments/deployments.ts',
       'src/cluster/state/deployments.ts',
       'src/manager/leadership/controllers/deployments.ts',

@@ -4,14 +4,14 @@
  * `node dist/bench/heap.js [--base BUILT_CLONE] [--tasks 1000000] [--cases plain,grouped]`
  */
 import { execFileSync } from 'node:child_process';
-import { resolve } from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
+import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { parsePackKey } from '../src/cluster/codec/records.js';
 import type { SpecRequest } from '../src/cluster/commands/tasks/spec.js';
 import type { Command } from '../src/model/command.js';
 import { revision, taskId } from '../src/model/ids.js';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.js';
+import { importBuilt } from '../test/support/import-built.js';
 import { writeResult } from '../test/support/report.js';
 
 /** The most that a task may take, as a multiple of the other build's figure. */
@@ -93,16 +93,15 @@ const { values } = parseArgs({
 const tasks = Number(values.tasks);
 
 async function loadBuild(root: string) {
-  const load = (path: string) =>
-    import(pathToFileURL(resolve(root, 'dist/src/cluster', path)).href);
+  const load = (path: string) => importBuilt(root, `cluster/${path}`);
   return {
-    ...(await load('commands/apply.js')),
-    ...(await load('commands/tasks/spec.js')),
-    ...(await load('commands/command-batch.js')),
-    ...(await load('state/state.js')),
-    ...(await load('state/dirty-set.js')),
-    ...(await load('state/restore.js')),
-    ...(await load('state/usage.js')),
+    ...(await load('commands/apply')),
+    ...(await load('commands/tasks/spec')),
+    ...(await load('commands/command-batch')),
+    ...(await load('state/state')),
+    ...(await load('state/dirty-set')),
+    ...(await load('state/restore')),
+    ...(await load('state/usage')),
   } as typeof import('../src/cluster/commands/apply.js') &
     typeof import('../src/cluster/commands/tasks/spec.js') &
     typeof import('../src/cluster/commands/command-batch.js') &

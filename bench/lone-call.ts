@@ -4,11 +4,11 @@
  * shows a difference of a few percent. `node dist/bench/lone-call.js [--base BUILD] [--rounds 5]`
  */
 import assert from 'node:assert/strict';
-import { join, resolve } from 'node:path';
-import { pathToFileURL } from 'node:url';
+import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { sleep, systemClock } from '../src/shared/clock.js';
 import { silentLogger } from '../src/shared/logger.js';
+import { importBuilt } from '../test/support/import-built.js';
 import { packageRoot } from '../test/support/package-root.js';
 import { printTable, ratios, series, spread } from '../test/support/report.js';
 
@@ -29,7 +29,7 @@ interface Modules {
 /** Starts a cluster of this build. Returns a function that makes one call. */
 async function startCluster(build: string): Promise<() => Promise<unknown>> {
   const load = <Name extends keyof Modules>(name: Name): Promise<Modules[Name]> =>
-    import(pathToFileURL(join(build, 'dist/src', `${name}.js`)).href);
+    importBuilt(build, name);
   const { LocalTransport } = await load('client/transport/local');
   const { QuorateClient } = await load('client/quorate-client');
   const { connectInMemory } = await load('testing/memory-connection');

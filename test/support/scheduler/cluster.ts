@@ -1,5 +1,4 @@
 /** The real `apply` and scheduler of a build, without log, disk or network. */
-import { join } from 'node:path';
 import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
@@ -7,6 +6,7 @@ import { nodeId, revision, taskId } from '../../../src/model/ids.js';
 import type { NodeSpec } from '../../../src/model/node.js';
 import type { Placement } from '../../../src/scheduler/pass.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { importBuilt } from '../import-built.js';
 
 export type Build = typeof import('../../../src/cluster/commands/apply.js') &
   typeof import('../../../src/cluster/commands/tasks/spec.js') &
@@ -20,7 +20,7 @@ export type Build = typeof import('../../../src/cluster/commands/apply.js') &
   typeof import('../../../src/scheduler/scheduler.js');
 
 export async function loadBuild(root: string): Promise<Build> {
-  const files = [
+  const modules = [
     'cluster/commands/apply',
     'cluster/commands/tasks/spec',
     'cluster/state/state',
@@ -31,8 +31,8 @@ export async function loadBuild(root: string): Promise<Build> {
     'model/node',
     'model/versions',
     'scheduler/scheduler',
-  ].map((name) => join(root, 'dist/src', `${name}.js`));
-  return Object.assign({}, ...(await Promise.all(files.map((file) => import(file)))));
+  ].map((name) => importBuilt(root, name));
+  return Object.assign({}, ...(await Promise.all(modules)));
 }
 
 export type Request = Partial<SpecRequest>;

@@ -10,12 +10,13 @@ import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Page } from 'playwright-core';
 import { freePort } from '../../src/cli/lib/processes/children.js';
-import { environmentFor, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
+import { environmentFor, TestCluster, temporary } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
 import t, { type Test } from '../exact-tap.js';
 import { getNpmEnvironment } from '../install/examples.js';
 import { fetchNode } from '../support/fetch-node.js';
 import { packageRoot } from '../support/package-root.js';
+import { waitFor } from '../support/wait.js';
 import { openBrowser, openPage } from './browser.js';
 import { NO_NGINX, startModelApi, startNginx, Visitor } from './chat-site.js';
 

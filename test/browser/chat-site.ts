@@ -8,8 +8,9 @@ import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { Browser, Page } from 'playwright-core';
 import { freePort } from '../../src/cli/lib/processes/children.js';
-import { temporary, waitFor } from '../e2e/cluster.js';
+import { temporary } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
+import { waitFor } from '../support/wait.js';
 import { openPage } from './browser.js';
 
 export const NO_NGINX =

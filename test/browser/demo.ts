@@ -6,10 +6,11 @@ import type { Browser, Page } from 'playwright-core';
 import { runDemo } from '../../src/cli/lib/demo/demo.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../../src/cli/lib/demo/machines.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { TestCluster, WAIT_MS } from '../e2e/cluster.js';
+import { TestCluster } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../support/local-cluster.js';
 import { packageRoot } from '../support/package-root.js';
+import { WAIT_MS } from '../support/wait.js';
 import { openPage } from './browser.js';
 import { waitUntilFilled } from './filled.js';
 

@@ -1,7 +1,7 @@
 import { BROKEN_NODE } from '../../src/cli/lib/demo/machines.js';
 import type { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { waitFor } from '../e2e/cluster.js';
+import { waitFor } from '../support/wait.js';
 
 const POLL_MS = 250;
 

@@ -6,9 +6,10 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Locator, Page } from 'playwright-core';
-import { TestCluster, temporary, waitFor } from '../e2e/cluster.js';
+import { TestCluster, temporary } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
+import { waitFor } from '../support/wait.js';
 import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);

@@ -13,9 +13,10 @@ import { createHttpTransport } from '../../src/client/transport/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console-key.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { Worker } from '../../src/worker/worker.js';
-import { TestCluster, waitFor } from '../e2e/cluster.js';
+import { TestCluster } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
+import { waitFor } from '../support/wait.js';
 import { EMPTY_INPUT, InProcessCluster } from '../unit/manager/in-process.js';
 import { openBrowser, openPage } from './browser.js';
 

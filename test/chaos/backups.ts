@@ -9,9 +9,9 @@ import { restore } from '../../src/manager/bootstrap/restore.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction, systemRandom } from '../../src/shared/random.js';
-import { waitFor } from '../e2e/cluster.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { seededRandom } from '../support/seeded-random.js';
+import { waitFor } from '../support/wait.js';
 import { startManager } from '../unit/manager/in-process.js';
 
 /**

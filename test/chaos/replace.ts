@@ -5,9 +5,9 @@ import { QuorateClient } from '../../src/client/index.js';
 import type { ManagerView } from '../../src/protocol/schemas/managers.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction } from '../../src/shared/random.js';
-import { waitFor } from '../e2e/cluster.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { seededRandom } from '../support/seeded-random.js';
+import { waitFor } from '../support/wait.js';
 
 /**
  * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is

@@ -12,10 +12,10 @@ import type { Child } from '../../src/cli/lib/processes/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { CANNOT_RUN } from '../checks/part.js';
-import { waitFor } from '../e2e/cluster.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { getAnonymousMiB } from '../support/memory.js';
 import { createReminder, scatter, submitOrders } from '../support/reminders.js';
+import { waitFor } from '../support/wait.js';
 import { MemoryGroup } from './memory-group.js';
 
 const TASKS = 100_000;

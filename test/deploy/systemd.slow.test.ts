@@ -11,7 +11,8 @@ import { serviceManager } from '../../src/cli/lib/processes/sd-notify.js';
 import { startCli } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
-import { freePort, until } from '../unit/manager/process-helpers.js';
+import { waitUntil } from '../support/wait.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 
 const UNITS = join(packageRoot(), 'deploy/systemd');
 
@@ -75,7 +76,7 @@ async function listen(t: Test): Promise<{ readonly socket: string; readonly mess
     .on('data', (text: string) =>
       messages.push(...text.split('\n').filter((line) => line !== '' && line !== 'BARRIER=1')),
     );
-  await until(() => messages.shift() === 'listens', 'a socket');
+  await waitUntil('a socket', () => messages.shift() === 'listens');
   return { socket, messages };
 }
 
@@ -118,9 +119,9 @@ for (const verb of ['manager', 'worker', 'agent'])
         },
       });
       const untilMessage = (wanted: RegExp) =>
-        until(
-          () => messages.some((message) => wanted.test(message)),
+        waitUntil(
           () => `${wanted} in ${JSON.stringify(messages)}`,
+          () => messages.some((message) => wanted.test(message)),
         );
 
       await untilMessage(/^WATCHDOG=1$/);
@@ -142,6 +143,6 @@ t.test('a long stop extends the time limit of its unit', { skip }, async (t) => 
   mock.timers.tick(60_000);
   mock.timers.reset();
 
-  await until(() => messages.length === 2, 'two messages');
+  await waitUntil('two messages', () => messages.length === 2);
   t.strictSame(messages.sort(), ['EXTEND_TIMEOUT_USEC=180000000', 'STOPPING=1']);
 });

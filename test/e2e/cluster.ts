@@ -20,8 +20,6 @@ import { type FetchOptions, fetchWith } from './http.js';
 export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
 
-export { WAIT_MS, waitFor };
-
 /** The violated guarantees, each with the affected ids. A test expects {}. */
 export function faults(verdict: Verdict): Record<string, readonly string[]> {
   const { lost, completedTwice, wrongDigests, brokenEpochs, disagreements, unaccounted } = verdict;

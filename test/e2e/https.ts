@@ -18,7 +18,8 @@ import type { LocalCluster } from '../support/local-cluster.js';
 import { linkPackage } from '../support/own-package.js';
 import { packageRoot } from '../support/package-root.js';
 import { PrivateEngine } from '../support/private-engine.js';
-import { temporary, WAIT_MS, waitFor } from './cluster.js';
+import { WAIT_MS, waitFor } from '../support/wait.js';
+import { temporary } from './cluster.js';
 import { BLOCKS, Terminal } from './pages.js';
 import { NO_TRAEFIK, TRAEFIK_FILE } from './traefik.js';
 

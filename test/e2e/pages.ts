@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { DOC_PAGES } from '../doc-pages.js';
 import type { Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
-import { CLI, temporary, waitFor } from './cluster.js';
+import { waitFor } from '../support/wait.js';
+import { CLI, temporary } from './cluster.js';
 
 export interface Block {
   readonly page: string;

@@ -4,8 +4,9 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../src/model/util/invariant.js';
-import { TestCluster, waitFor } from '../e2e/cluster.js';
+import { TestCluster } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
+import { waitFor } from '../support/wait.js';
 
 /**
  * On a busy machine, tsx sometimes kills even an application that responds at once. A worker that

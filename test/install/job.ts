@@ -1,5 +1,5 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
-import { waitFor } from '../e2e/cluster.js';
+import { waitFor } from '../support/wait.js';
 
 /** Commands in a process group of their own, as in a terminal. */
 export class Job {

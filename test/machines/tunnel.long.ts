@@ -14,9 +14,10 @@ import { KEY_PARAMETER, keyHeader } from '../../src/protocol/dashboard-pages.js'
 import { routes } from '../../src/protocol/routes.js';
 import { loginHeader } from '../../src/protocol/token.js';
 import { saveLogin } from '../../src/terminal/ssh-tunnel.js';
-import { CLI, waitFor } from '../e2e/cluster.js';
+import { CLI } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';
+import { waitFor } from '../support/wait.js';
 import { runInBed } from './bed.js';
 import { runProgram } from './machine.js';
 

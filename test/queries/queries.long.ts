@@ -18,13 +18,14 @@ import { Worker } from '../../src/worker/worker.js';
 import { STORE } from '../backups/examples.js';
 import { temporary } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
+import { waitUntil } from '../support/wait.js';
 import {
   running,
   type VirtualClusterOptions,
   type VirtualManager,
 } from '../unit/manager/helpers.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
-import { freePort, until } from '../unit/manager/process-helpers.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 import { panels } from './published.js';
 import { Recording, SCRAPE_MS, type Target, untested } from './recording.js';
 import { JOB, ScrapedCluster } from './scraped-cluster.js';
@@ -707,7 +708,7 @@ t.test('a worker works, reaches no manager, and ends', async (t) => {
     );
   /** Waits until the worker's metrics match `sign`, and records them for `minutes`. */
   const record = async (minutes: number, sign: RegExp) => {
-    await until(async () => sign.test((await read()) ?? ''), String(sign));
+    await waitUntil(String(sign), async () => sign.test((await read()) ?? ''));
     hold(recording, minutes, await scrapeManager(cluster), {
       component: 'worker',
       name: 'w1',
@@ -759,9 +760,8 @@ t.test('backups cannot be written, and then one is made', async (t) => {
   const client = cluster.closing(new QuorateClient({ managers: [cluster.addressOf(1)] }));
   const recording = new Recording(Date.now());
 
-  await until(
-    async () => JSON.stringify(await client.cluster.getAlerts()).includes('backupFailing'),
-    'a failure',
+  await waitUntil('a failure', async () =>
+    JSON.stringify(await client.cluster.getAlerts()).includes('backupFailing'),
   );
   hold(recording, 16, await scrapeManager(cluster));
   recording.fires('critical backupFailing');
@@ -769,10 +769,8 @@ t.test('backups cannot be written, and then one is made', async (t) => {
   rmSync(backupTo);
   await cluster.stop(1);
   await cluster.start(1);
-  await until(
-    async () =>
-      /backups_total\{outcome="success"\} 1/.test((await scrapeManager(cluster)).page ?? ''),
-    'a backup',
+  await waitUntil('a backup', async () =>
+    /backups_total\{outcome="success"\} 1/.test((await scrapeManager(cluster)).page ?? ''),
   );
   const target = await scrapeManager(cluster);
   hold(recording, 3, target);

@@ -17,7 +17,7 @@ type NotYet = null | false | undefined;
  * rejects with an error that names `what`, and `seen` describes the last observation in that error.
  */
 export type Wait = <Value>(
-  what: string,
+  what: string | (() => string),
   look: () => Promise<Value | NotYet> | Value | NotYet,
   seen?: () => string,
   withinMs?: number,
@@ -54,7 +54,8 @@ export function createWait(options: WaitOptions = {}): Wait {
       }
 
       if (performance.now() > untilMs) {
-        const message = `waited ${withinMs / 1000} s for ${what}; ${seen?.() || 'timed out'}`;
+        const goal = typeof what === 'string' ? what : what();
+        const message = `waited ${withinMs / 1000} s for ${goal}; ${seen?.() || 'timed out'}`;
         throw new Error(message, { cause });
       }
       await pause(looks);

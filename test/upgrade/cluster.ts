@@ -2,11 +2,12 @@
 import { join } from 'node:path';
 import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
 import { skipWithout } from '../backups/stores.js';
-import { temporary, waitFor } from '../e2e/cluster.js';
+import { temporary } from '../e2e/cluster.js';
 import { NO_HTTPS } from '../e2e/https.js';
 import { startTraefik } from '../e2e/traefik.js';
 import { type NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';
 import t, { type Test } from '../exact-tap.js';
+import { waitFor } from '../support/wait.js';
 import { describeApplication } from './application.js';
 import { ContainerWatch } from './containers.js';
 import { type Deployment, MANAGERS, startDeployment } from './deployment.js';

@@ -1,6 +1,7 @@
 /** Checks that an upgrade leaves the containers of services, and their logs, as they are. */
-import { waitFor } from '../e2e/cluster.js';
+
 import type { Test } from '../exact-tap.js';
+import { waitFor } from '../support/wait.js';
 import type { Deployment } from './deployment.js';
 
 /** The only service that the test updates on purpose. */

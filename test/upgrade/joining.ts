@@ -1,8 +1,9 @@
 /** A manager with an empty disk replays the leader's log from its beginning, whoever has written it. */
 import type { Child, LocalManager } from '../../src/cli/lib/processes/children.js';
-import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
+import { CLI, cli, temporary } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { waitFor } from '../support/wait.js';
 import { BUILDS, toMain } from './machine.js';
 
 t.setTimeout(0);

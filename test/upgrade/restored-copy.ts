@@ -4,8 +4,9 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { freePort } from '../../src/cli/lib/processes/children.js';
 import { QuorateClient, type TaskView } from '../../src/client/index.js';
-import { CLI, startCli, temporary, waitFor } from '../e2e/cluster.js';
+import { CLI, startCli, temporary } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
+import { waitFor } from '../support/wait.js';
 
 /** Starts an independent copy with one manager. The test's teardown stops the copy. */
 export async function startCopy(t: Test, file: string, ...flags: string[]) {

@@ -9,8 +9,9 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/processes/children.js';
 import { UPDATE_ROWS } from '../../src/model/options/service.js';
-import { cli, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
+import { cli, TestCluster, temporary } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
+import { waitFor } from '../support/wait.js';
 import { BUILDS, toMain } from './machine.js';
 import { repeat } from './workload.js';
 

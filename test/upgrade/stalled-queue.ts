@@ -3,10 +3,11 @@ import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/processes/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { quorate } from '../chaos/upgrade.js';
-import { temporary, waitFor } from '../e2e/cluster.js';
+import { temporary } from '../e2e/cluster.js';
 import { startReceiver } from '../e2e/monitoring/receiver.js';
 import t, { type Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { waitFor } from '../support/wait.js';
 import { Machine, type Release, readReleaseNumber } from './machine.js';
 
 t.setTimeout(0);

@@ -5,9 +5,9 @@
 import { QuorateClient } from '../../src/client/index.js';
 import { SubmitTransport } from '../../src/client/transport/submit-socket.js';
 import { systemClock } from '../../src/shared/clock.js';
-import { waitFor } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../support/local-cluster.js';
+import { waitFor } from '../support/wait.js';
 import type { Ledger } from './ledger.js';
 import { repeat } from './workload.js';
 

@@ -4,9 +4,10 @@
  */
 import { join } from 'node:path';
 import type { LocalManager } from '../../src/cli/lib/processes/children.js';
-import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
+import { CLI, cli, temporary } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { waitFor } from '../support/wait.js';
 import { Machine } from './machine.js';
 
 t.setTimeout(0);

@@ -4,8 +4,8 @@ import { basename, join } from 'node:path';
 import { QuorateClient } from '../../src/client/index.js';
 import { Machines } from '../deploy/machines.js';
 import { commandsOfMachines, type Typed } from '../deploy/page.js';
-import { waitFor } from '../e2e/cluster.js';
 import { TRAEFIK_WORKER_ARGS } from '../e2e/https.js';
+import { waitFor } from '../support/wait.js';
 import { CGROUPS, INSTALLED, QUORATE } from './install.js';
 import { getSection, runScript } from './readme.js';
 

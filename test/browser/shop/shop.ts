@@ -8,9 +8,10 @@ import type { Browser, Page } from 'playwright-core';
 import { service } from '../../../src/cli/lib/demo/workload.js';
 import type { QuorateClient } from '../../../src/client/index.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import { temporary, waitFor } from '../../e2e/cluster.js';
+import { temporary } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
+import { waitFor } from '../../support/wait.js';
 import { createAlice, openLoggedIn } from '../demo.js';
 import { SICK_NODE, type Work } from './handlers.js';
 

@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
 import { BROKEN_NODE, DEMO_WORKERS } from '../../../src/cli/lib/demo/machines.js';
-import { waitFor } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import type { Demo } from '../demo.js';
 
 const NODES = [...DEMO_WORKERS.keys()].sort();

@@ -1,8 +1,8 @@
 /** The page of one task: its data, errors, links and actions, for every kind of task. */
 import type { Locator, Page } from 'playwright-core';
-import { waitFor } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { waitFor } from '../../support/wait.js';
 import type { Demo } from '../demo.js';
 import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
 

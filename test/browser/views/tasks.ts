@@ -1,9 +1,9 @@
 /** The list of tasks: filters, rows, paging, selection and bulk actions. */
 import type { Locator, Page } from 'playwright-core';
 import { MAX_SLICE_TASKS } from '../../../src/manager/api/handlers/bulk/change.js';
-import { waitFor } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { waitFor } from '../../support/wait.js';
 import type { Demo } from '../demo.js';
 import { button, createGate, deleteTasks, handler, isAbsent } from '../task-helpers.js';
 

@@ -1,6 +1,6 @@
 import type { Page } from 'playwright-core';
-import { waitFor } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import type { Demo } from '../demo.js';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });

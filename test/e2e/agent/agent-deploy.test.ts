@@ -26,7 +26,8 @@ import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(600_000);
 

@@ -9,7 +9,7 @@ import { parseToken } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { tryReadFile } from '../../../src/shared/try-read.js';
 import t, { type Test } from '../../exact-tap.js';
-import { waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
 import { Terminal } from '../pages.js';
 
 t.setTimeout(600_000);

@@ -18,7 +18,8 @@ import { silentLogger } from '../../../src/shared/logger.js';
 import { defineHandlers } from '../../../src/worker/index.js';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 import type { Commands } from './joining-app.js';
 
 t.setTimeout(600_000);

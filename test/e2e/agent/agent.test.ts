@@ -21,8 +21,9 @@ import t, { type Test } from '../../exact-tap.js';
 import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.js';
 import { packageRoot } from '../../support/package-root.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
 import { sdkContract } from '../../unit/sdk/contract.js';
-import { temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { temporary } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);

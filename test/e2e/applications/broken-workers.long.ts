@@ -10,7 +10,8 @@ import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { CLI, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, TestCluster, temporary } from '../cluster.js';
 import { BLOCKS } from '../pages.js';
 import { install, MISSING_PROGRAM, ROOT, SHOP_PATH } from './shop.js';
 

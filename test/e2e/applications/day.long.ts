@@ -12,7 +12,8 @@ import { join, resolve } from 'node:path';
 import { rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { type CliCall, startCli, TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { type CliCall, startCli, TestCluster, temporary } from '../cluster.js';
 import { type Change, NOTES, SLOW_ORDER, writeRelease } from './day-releases.js';
 import {
   CANNOT_RUN_PROGRAMS,

@@ -2,7 +2,8 @@
 import { QuorateClient } from '../../../src/client/index.js';
 import { waitUntilFilled } from '../../browser/filled.js';
 import t from '../../exact-tap.js';
-import { isAlive, startCli, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { isAlive, startCli, temporary } from '../cluster.js';
 
 t.test(
   'dev --demo: work continues after a failover and a restart, and no process is left',

@@ -3,7 +3,8 @@
  * with one application. deployments.long.ts adds a database, a proxy and a failover.
  */
 import t from '../../exact-tap.js';
-import { startCli, TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { startCli, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -9,7 +9,8 @@ import { join } from 'node:path';
 import { parse } from 'yaml';
 import { rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
-import { type CliResult, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { type CliResult, startCli, TestCluster, temporary } from '../cluster.js';
 import {
   CANNOT_RUN_PROGRAMS,
   install,

@@ -18,8 +18,9 @@ import { packBuild } from '../../machines/package.js';
 import { PACKED_FILE } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 import { REGISTRY } from '../../support/private-engine.js';
+import { waitFor } from '../../support/wait.js';
 import { runScript } from '../../week/readme.js';
-import { CLI, temporary, waitFor } from '../cluster.js';
+import { CLI, temporary } from '../cluster.js';
 import { addImage, NO_HTTPS, startPebble, writeApiCertificate } from '../https.js';
 
 t.setTimeout(0);

@@ -7,7 +7,8 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import t, { type Test } from '../../exact-tap.js';
 import { PrivateEngine } from '../../support/private-engine.js';
-import { CLI, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -12,8 +12,9 @@ import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { waitFor } from '../../support/wait.js';
 import { addStore } from '../backups/volume-setup.js';
-import { CLI, cli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { CLI, cli, TestCluster, temporary } from '../cluster.js';
 import { readCommandLines } from '../traefik.js';
 import {
   EXAMPLE,

@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import type { Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { type TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { type TestCluster, temporary } from '../cluster.js';
 
 const POSTGRES = '/usr/lib/postgresql/15/bin';
 export const EXAMPLE = join(packageRoot(), 'examples/shop');

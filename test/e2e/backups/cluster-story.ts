@@ -12,8 +12,9 @@ import { startFaultyProxy } from '../../backups/faulty-proxy.js';
 import { BUCKET, type StoreKind, skipWithout, startStore } from '../../backups/stores.js';
 import type { Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { waitFor } from '../../support/wait.js';
 import { freePort } from '../../unit/manager/process-helpers.js';
-import { cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { cli, startCli, TestCluster, temporary } from '../cluster.js';
 
 const parseLines = <Line>(text: string): Line[] =>
   text

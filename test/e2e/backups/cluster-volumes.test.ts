@@ -8,7 +8,8 @@ import { fromProblem } from '../../../src/protocol/errors.js';
 import { skipWithout } from '../../backups/stores.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 import { addStore, createNotes } from './volume-setup.js';
 
 t.setTimeout(0);

@@ -7,7 +7,8 @@ import { toPublicKey } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 import { Terminal } from '../pages.js';
 import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
 

@@ -12,7 +12,8 @@ import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { packageRoot } from '../../support/package-root.js';
 import { PrivateEngine } from '../../support/private-engine.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
 
 const POSTGRES = '/usr/lib/postgresql/15/bin';

@@ -2,7 +2,8 @@
 import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import t from '../../exact-tap.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
 
 t.setTimeout(0);

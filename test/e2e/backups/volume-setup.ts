@@ -6,7 +6,8 @@ import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import { startFaultyProxy } from '../../backups/faulty-proxy.js';
 import { type StoreKind, skipWithout, startStore } from '../../backups/stores.js';
 import type { Test } from '../../exact-tap.js';
-import { type TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { type TestCluster, temporary } from '../cluster.js';
 
 export const skipWithoutTools = (kind: StoreKind): string | false =>
   skipWithout(kind) ||

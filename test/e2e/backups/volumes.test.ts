@@ -12,7 +12,8 @@ import { GetObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import { BUCKET } from '../../backups/stores.js';
 import t, { type Test } from '../../exact-tap.js';
-import { environmentFor, TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { environmentFor, TestCluster } from '../cluster.js';
 import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
 
 t.setTimeout(0);

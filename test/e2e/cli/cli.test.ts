@@ -7,6 +7,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { waitFor } from '../../support/wait.js';
 import {
   type CliResult,
   cli,
@@ -14,7 +15,6 @@ import {
   startCli,
   TestCluster,
   temporary,
-  waitFor,
   waitForExit,
 } from '../cluster.js';
 import { startProxy } from '../proxy.js';

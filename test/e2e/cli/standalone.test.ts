@@ -6,6 +6,7 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import {
   type CliResult,
   cli,
@@ -13,7 +14,6 @@ import {
   outwaitRepeats,
   startCli,
   temporary,
-  waitFor,
   waitForExit,
 } from '../cluster.js';
 

@@ -5,7 +5,8 @@
 
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import t from '../../exact-tap.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 import { submitUntil } from '../fill.js';
 
 t.setTimeout(900_000);

@@ -5,8 +5,9 @@ import { get } from 'node:https';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
+import { waitFor } from '../../support/wait.js';
 import { freePort } from '../../unit/manager/process-helpers.js';
-import { type CliCall, cli, startCli, temporary, waitFor } from '../cluster.js';
+import { type CliCall, cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -8,7 +8,8 @@ import { sleep, systemClock } from '../../../src/shared/clock.js';
 import t, { type Test } from '../../exact-tap.js';
 import { getRecord } from '../../support/demo/evidence.js';
 import { type Acknowledgement, longestGap, type TaskRecord } from '../../support/demo/verdict.js';
-import { faults, TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { faults, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

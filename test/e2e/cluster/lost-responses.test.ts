@@ -3,7 +3,8 @@ import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
-import { cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, startCli, TestCluster, temporary } from '../cluster.js';
 import { fetchWith } from '../http.js';
 import { startProxy } from '../proxy.js';
 

@@ -7,16 +7,9 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
 import t, { type Test } from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import { freePort } from '../../unit/manager/process-helpers.js';
-import {
-  type CliCall,
-  type CliResult,
-  cli,
-  startCli,
-  TestCluster,
-  temporary,
-  waitFor,
-} from '../cluster.js';
+import { type CliCall, type CliResult, cli, startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -6,7 +6,8 @@ import { connect } from 'node:net';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { CLI, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -8,7 +8,7 @@ import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { fetchNode, NODES } from '../../support/fetch-node.js';
 import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
 import { Terminal } from '../pages.js';
 
 t.setTimeout(600_000);

@@ -8,7 +8,8 @@ import { must } from '../../../src/model/util/invariant.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, startCli, TestCluster, temporary } from '../cluster.js';
 import { startProxy } from '../proxy.js';
 
 t.setTimeout(0);

@@ -6,8 +6,9 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { waitFor } from '../../support/wait.js';
 import { freePort } from '../../unit/manager/process-helpers.js';
-import { type CliCall, type CliResult, cli, startCli, temporary, waitFor } from '../cluster.js';
+import { type CliCall, type CliResult, cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

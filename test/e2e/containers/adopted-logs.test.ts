@@ -13,7 +13,8 @@ import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import { TaskLogs } from '../../../src/worker/tasks/logs.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const skip = PrivateEngine.missing('docker') ?? false;

@@ -2,7 +2,8 @@
 
 import t from '../../exact-tap.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 const WAIT = { timeout: WAIT_MS };

@@ -11,7 +11,8 @@ import { startNetworkCluster } from '../../engine/network-cluster.js';
 import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -11,7 +11,8 @@ import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { createExecutor } from '../../engine/executor.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;

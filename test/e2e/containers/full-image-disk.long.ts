@@ -5,7 +5,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { ENGINE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const WAIT = { timeout: WAIT_MS };

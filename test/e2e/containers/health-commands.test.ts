@@ -10,7 +10,8 @@ import { watchHealth } from '../../../src/worker/services/health.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const TIMING = { interval: 3_600_000, timeout: 2000, failureThreshold: 1 };

@@ -5,7 +5,8 @@ import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const LIMIT = { timeout: WAIT_MS };

@@ -2,7 +2,8 @@
 
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

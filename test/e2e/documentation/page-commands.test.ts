@@ -15,7 +15,7 @@ import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
 import { startReceiver } from '../monitoring/receiver.js';
 import { BLOCKS, Terminal } from '../pages.js';
 

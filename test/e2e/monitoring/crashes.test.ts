@@ -3,7 +3,8 @@ import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../../src/model/util/invariant.js';
 import t, { type Test } from '../../exact-tap.js';
-import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(300_000);
 

@@ -7,7 +7,8 @@ import {
   type QuorateClientOptions,
 } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 
 t.setTimeout(300_000);
 

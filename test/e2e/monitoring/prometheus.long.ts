@@ -9,8 +9,9 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Child, freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import { DASHBOARD, RULES } from '../../unit/metrics/rules.js';
-import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

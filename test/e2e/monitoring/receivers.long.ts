@@ -9,7 +9,8 @@ import type { MessageItem } from '../../../src/manager/notify/message.js';
 import { createHttpSend } from '../../../src/manager/notify/send.js';
 import type { ChannelFormat } from '../../../src/model/channel.js';
 import t, { type Test } from '../../exact-tap.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 import { startReceiver } from './receiver.js';
 
 t.setTimeout(300_000);

@@ -15,7 +15,8 @@ import { rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { linkPackage } from '../../support/own-package.js';
-import { CLI, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, temporary } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);

@@ -17,7 +17,8 @@ import type { ServiceDefinition } from '../../../src/protocol/schemas/services.j
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
-import { CLI, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, TestCluster, temporary } from '../cluster.js';
 import { NO_HTTPS, type Pebble, prepareHttps, type Reply, TRAEFIK_WORKER_ARGS } from '../https.js';
 import { readCommandLines } from '../traefik.js';
 

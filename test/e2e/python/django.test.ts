@@ -8,7 +8,8 @@ import { linkPackage } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 import { startPostgres } from '../../support/postgres.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
-import { environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { environmentFor, TestCluster, temporary } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);

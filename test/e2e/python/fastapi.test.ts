@@ -7,7 +7,8 @@ import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 import { BLOCKS } from '../pages.js';
 
 t.setTimeout(0);

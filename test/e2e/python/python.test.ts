@@ -10,15 +10,8 @@ import { defineHandlers, Worker } from '../../../src/worker/index.js';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { findPython, NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import {
-  cli,
-  environmentFor,
-  isAlive,
-  startCli,
-  TestCluster,
-  temporary,
-  waitFor,
-} from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, environmentFor, isAlive, startCli, TestCluster, temporary } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);

@@ -6,7 +6,8 @@ import { startAgent } from '../../../src/agent/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import t from '../../exact-tap.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -12,7 +12,8 @@ import { join } from 'node:path';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { environmentFor, TestCluster, temporary } from '../cluster.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);

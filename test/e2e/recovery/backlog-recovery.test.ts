@@ -26,8 +26,8 @@ import { systemRandom } from '../../../src/shared/random.js';
 import { configOf, founded } from '../../bootstrapped.js';
 import t from '../../exact-tap.js';
 import { checkInvariants } from '../../invariants.js';
+import { waitUntil } from '../../support/wait.js';
 import { handler, submit } from '../../unit/cluster/helpers.js';
-import { until } from '../../unit/manager/process-helpers.js';
 import { temporary } from '../cluster.js';
 
 /** These tasks are a large backlog for the state of 8 MiB that the test allows. */
@@ -89,10 +89,10 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
   try {
     const { replica } = manager;
     const propose = (...commands: Command[]) => replica.propose(commands, 1000, 'internal');
-    await until(() => replica.state.version.number > 1, 'it leads');
+    await waitUntil('it leads', () => replica.state.version.number > 1);
     await propose({ type: 'updateSettings', settings: { maxStateBytes: 8 << 20 } });
     await propose(...IDS.slice(1).map(submitWithTexts));
-    await until(() => replica.state.tasks.texts.heldBytes === 0, 'the texts have left memory');
+    await waitUntil('the texts have left memory', () => replica.state.tasks.texts.heldBytes === 0);
 
     // These last changes are only in the log when the directory is copied. The copy, `killed`, is
     // what a kill of the manager would leave behind.

@@ -13,7 +13,8 @@ import type { Child } from '../../../src/cli/lib/processes/children.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../../src/manager/shared/disk-space.js';
 import t, { type Test } from '../../exact-tap.js';
-import { TestCluster, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 import { submitUntil } from '../fill.js';
 import { enterMountNamespace } from '../mounts.js';
 

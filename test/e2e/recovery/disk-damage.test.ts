@@ -13,8 +13,9 @@ import {
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import { compact, listPayloadTables } from '../../unit/storage/payload-tables.js';
-import { faults, TestCluster, waitFor } from '../cluster.js';
+import { faults, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -4,7 +4,8 @@ import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 import { enterMountNamespace } from '../mounts.js';
 
 const INPUT = 'x'.repeat(100_000);

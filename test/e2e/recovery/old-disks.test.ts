@@ -14,7 +14,8 @@ import { PeerStore } from '../../../storage/peer-book.js';
 import { Links } from '../../chaos/links.js';
 import t from '../../exact-tap.js';
 import { sameRevision } from '../../support/demo/evidence.js';
-import { cli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

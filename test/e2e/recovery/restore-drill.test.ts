@@ -13,8 +13,9 @@ import {
 } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 import { freePort } from '../../unit/manager/process-helpers.js';
-import { cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { cli, startCli, TestCluster, temporary } from '../cluster.js';
 import { fetchWith } from '../http.js';
 
 t.setTimeout(0);

@@ -10,7 +10,8 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
-import { cli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -28,9 +28,10 @@ import { systemRandom } from '../../../src/shared/random.js';
 import { readRemains } from '../../../storage/salvage.js';
 import t, { type Test } from '../../exact-tap.js';
 import { checkInvariants } from '../../invariants.js';
+import { waitFor } from '../../support/wait.js';
 import { batch, entry, seeded } from '../../unit/storage/helpers.js';
 import { flip } from '../../unit/storage/rot.js';
-import { temporary, waitFor } from '../cluster.js';
+import { temporary } from '../cluster.js';
 import { Terminal } from '../pages.js';
 
 t.setTimeout(0);

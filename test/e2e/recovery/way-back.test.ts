@@ -9,7 +9,8 @@
 import { join } from 'node:path';
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import t, { type Test } from '../../exact-tap.js';
-import { type CliCall, cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { type CliCall, cli, startCli, TestCluster, temporary } from '../cluster.js';
 import { getCommands } from '../runbook.js';
 
 t.setTimeout(600_000);

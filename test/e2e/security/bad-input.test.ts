@@ -18,8 +18,8 @@ import type {
 } from '../../../src/protocol/schemas/workers.js';
 import { type Clock, systemClock } from '../../../src/shared/clock.js';
 import t, { type Test } from '../../exact-tap.js';
+import { waitUntil } from '../../support/wait.js';
 import { InProcessCluster, startManager } from '../../unit/manager/in-process.js';
-import { until } from '../../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -104,9 +104,9 @@ async function submitTask(base: string, id: string): Promise<void> {
 }
 
 async function waitUntilLeader(manager: RunningManager): Promise<void> {
-  await until(
-    async () => (await send(manager.apiAddress, 'GET', '/readyz')).status === 200,
+  await waitUntil(
     'it leads',
+    async () => (await send(manager.apiAddress, 'GET', '/readyz')).status === 200,
   );
 }
 
@@ -416,9 +416,9 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
   t.same(keep, [], 'the attempts it claims to hold are not kept');
   openAssignments(t, base, 'n1', session);
   await submitTask(base, 'real');
-  await until(
-    async () => ((await send(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned',
+  await waitUntil(
     'the task is assigned',
+    async () => ((await send(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned',
   );
   const { epoch } = (await send(base, 'GET', '/v1/tasks/real')).body as TaskView;
 
@@ -633,10 +633,10 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
       `the session outlives a jump of ${jump / HOUR} h`,
     );
     await submit(`t${jumps}`);
-    await until(
+    await waitUntil(
+      'heartbeats continue',
       async () =>
         (await send(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200,
-      'heartbeats continue',
     );
     t.match((await send(base, 'GET', '/v1/nodes/n1')).body as NodeView, {
       state: 'ready',
@@ -661,9 +661,9 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   );
   t.teardown(() => again.stop());
   await waitUntilLeader(again);
-  await until(
-    async () => ((await send(base, 'GET', '/v1/nodes/n1')).body as NodeView).state === 'lost',
+  await waitUntil(
     'a silent node is lost',
+    async () => ((await send(base, 'GET', '/v1/nodes/n1')).body as NodeView).state === 'lost',
   );
 });
 
@@ -689,7 +689,7 @@ t.test('a stop ends streams with their last line, and the port is free again', a
   );
   t.ok(results.every(({ body }) => (body as SubmitResult).error === null));
   const polling = send(manager.apiAddress, 'GET', '/v1/tasks/t1?wait=60000');
-  await until(() => manager.replica.stats.waiters === 1, 'somebody waits');
+  await waitUntil('somebody waits', () => manager.replica.stats.waiters === 1);
 
   await Promise.all([manager.stop(), manager.stop()]);
   t.ok([200, 503].includes((await polling).status), 'the long poll was answered, not cut off');

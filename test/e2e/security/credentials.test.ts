@@ -26,8 +26,8 @@ import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import t from '../../exact-tap.js';
+import { waitUntil } from '../../support/wait.js';
 import { startTlsCluster } from '../../unit/manager/in-process.js';
-import { until } from '../../unit/manager/process-helpers.js';
 import { ALLOWED_ROLES, WORK } from '../../unit/manager/security/route-roles.js';
 
 t.setTimeout(400_000);
@@ -114,14 +114,14 @@ async function send(
   body?: object,
 ): Promise<Response> {
   let response: Response | undefined;
-  await until(
+  await waitUntil(
+    () => `${method} ${path}: ${response?.body}`,
     async () => {
       response = await responseTo(
         begin(caller, manager, method, path).end(body && JSON.stringify(body)),
       ).catch(() => undefined);
       return Number(response?.status) < 500;
     },
-    () => `${method} ${path}: ${response?.body}`,
   );
   return response as Response;
 }
@@ -240,9 +240,10 @@ async function tryAllRoutes(
   // Followers forward this call, so the leader's decision applies at once.
   compare('forwarded', 'whoAmI', getCode(await send(caller, manager, 'GET', routes.whoAmI.path)));
   if (rejection !== undefined)
-    await until(
-      async () => (await probe('whoAmI')) !== 'ok',
+    await waitUntil(
       `${manager.config.name} to reject the ${caller.kind}`,
+      async () => (await probe('whoAmI')) !== 'ok',
+      undefined,
       MAX_WAIT_MS,
     );
   for (const route of Object.keys(routes) as RouteName[])
@@ -380,14 +381,12 @@ async function skipHours(hours: number): Promise<void> {
   const isNew = (date: number | null): boolean => date !== null && clock.wallMs() - date < HOUR_MS;
   const servers = managers.map(({ config }) => config.serverId);
   // Until a manager has heard of the others' jump, it may take its own for an error and go back.
-  await until(
-    () =>
-      managers.every(
-        ({ replica }) =>
-          isNew(replica.monitor.machines.clocks.date(servers, clock.nowMs())) &&
-          isNew(replica.dateMs()),
-      ),
-    'the new date',
+  await waitUntil('the new date', () =>
+    managers.every(
+      ({ replica }) =>
+        isNew(replica.monitor.machines.clocks.date(servers, clock.nowMs())) &&
+        isNew(replica.dateMs()),
+    ),
   );
 }
 
@@ -396,15 +395,13 @@ async function rotateCa(): Promise<void> {
   const { publicKey } = new X509Certificate(
     (await admin.ca.rotate()).certificates.at(-1) as string,
   );
-  await until(
-    () =>
-      keyrings().every((ring) =>
-        new X509Certificate(ring?.own?.certificate ?? '').verify(publicKey),
-      ),
-    'new certificates',
+  await waitUntil('new certificates', () =>
+    keyrings().every((ring) => new X509Certificate(ring?.own?.certificate ?? '').verify(publicKey)),
   );
   await admin.ca.prune({ force: true });
-  await until(() => keyrings().every((ring) => ring?.cas.length === 1), 'the old CA to be dropped');
+  await waitUntil('the old CA to be dropped', () =>
+    keyrings().every((ring) => ring?.cas.length === 1),
+  );
 }
 
 /** An event that ends some kinds of credentials. `enter` makes it happen. */
@@ -420,9 +417,8 @@ interface State {
 
 // The fourth manager exists only to be removed.
 const m4 = await joinManager();
-await until(
-  () => managers.every(({ replica }) => replica.members.managers.length === 4),
-  'all managers to know m4',
+await waitUntil('all managers to know m4', () =>
+  managers.every(({ replica }) => replica.members.managers.length === 4),
 );
 await admin.submit({ id: 'pending', ...TASK });
 
@@ -529,9 +525,10 @@ for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of ST
 
     await enter(issued);
     const remaining = (): string[] => getNames('rejected', ({ ended }) => !ended);
-    await until(
-      () => remaining().length === 0,
+    await waitUntil(
       () => `the end of ${remaining().join(', ')}`,
+      () => remaining().length === 0,
+      undefined,
       MAX_WAIT_MS,
     );
     t.strictSame(getNames('valid', endedEarly), [], 'streams of valid credentials stay open');

@@ -9,7 +9,8 @@ import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync 
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
-import { type CliCall, cli, startCli, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { type CliCall, cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(400_000);
 

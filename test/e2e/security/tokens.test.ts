@@ -3,7 +3,8 @@ import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
-import { cli, startCli, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(300_000);
 

@@ -13,7 +13,8 @@ import { startNetworkCluster } from '../../engine/network-cluster.js';
 import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -20,7 +20,8 @@ import {
 } from '../../../src/worker/executors/docker/command.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { CLI, environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

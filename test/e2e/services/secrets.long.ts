@@ -17,7 +17,8 @@ import type { ServiceView } from '../../../src/protocol/schemas/services.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine, REGISTRY } from '../../support/private-engine.js';
-import { CLI, cli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, cli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

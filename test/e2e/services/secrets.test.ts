@@ -11,7 +11,8 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
-import { CLI, cli, environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, cli, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

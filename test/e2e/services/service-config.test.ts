@@ -13,7 +13,8 @@ import { join } from 'node:path';
 import { type Child, freePort } from '../../../src/cli/lib/processes/children.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -2,7 +2,8 @@
 import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { CLI, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, TestCluster, temporary } from '../cluster.js';
 import { BLOCKS } from '../pages.js';
 
 t.setTimeout(0);

@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 import { writeApiCertificate } from '../https.js';
 
 t.setTimeout(0);

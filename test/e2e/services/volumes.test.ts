@@ -12,7 +12,8 @@ import type { Child, LocalManager } from '../../../src/cli/lib/processes/childre
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -10,7 +10,8 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { environmentFor, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { environmentFor, startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

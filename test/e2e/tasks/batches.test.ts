@@ -2,7 +2,8 @@
 import { fileURLToPath } from 'node:url';
 import { Worker } from '../../../src/index.js';
 import t from '../../exact-tap.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

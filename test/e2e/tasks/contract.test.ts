@@ -16,7 +16,8 @@ import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 import { type BehaviourName, NON_RETRYABLE_EXIT_CODE, toArgv } from './contract-behaviours.js';
 
 /** `handler` runs on the worker's main thread, and `thread` runs the same code in a thread. */

@@ -27,8 +27,9 @@ import { Links } from '../../chaos/links.js';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { waitFor } from '../../support/wait.js';
 import { childrenOf } from '../children.js';
-import { CLI, TestCluster, temporary, waitFor } from '../cluster.js';
+import { CLI, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 // The tests mostly wait for leases to run out.

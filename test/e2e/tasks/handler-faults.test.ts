@@ -9,7 +9,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
 import t from '../../exact-tap.js';
-import { isAlive, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { isAlive, TestCluster, temporary } from '../cluster.js';
 import { FAULTS } from '../handlers.js';
 
 t.setTimeout(0);

@@ -15,7 +15,8 @@ import { tryReadFile } from '../../../src/shared/try-read.js';
 import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.js';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { CLI, environmentFor, TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { CLI, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

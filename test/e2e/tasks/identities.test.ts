@@ -6,7 +6,8 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
-import { environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { environmentFor, TestCluster, temporary } from '../cluster.js';
 import { fetchWith } from '../http.js';
 
 t.setTimeout(0);

@@ -4,7 +4,8 @@ import { join } from 'node:path';
 import type { LogChunk } from '../../../src/client/index.js';
 import { EXIT } from '../../../src/terminal/exit.js';
 import t, { type Test } from '../../exact-tap.js';
-import { TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(300_000);
 

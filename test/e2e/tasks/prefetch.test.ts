@@ -10,7 +10,8 @@ import { QuorateClient } from '../../../src/client/index.js';
 import t, { type Test } from '../../exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

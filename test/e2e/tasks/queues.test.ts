@@ -8,7 +8,8 @@ import type { QueueOptions } from '../../../src/client/index.js';
 import { Worker } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster } from '../cluster.js';
 
 t.setTimeout(300_000);
 const cluster = await TestCluster.start(t, { workers: [] });

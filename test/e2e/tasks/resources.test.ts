@@ -5,7 +5,8 @@
 import { chmodSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -7,7 +7,8 @@ import { silentLogger } from '../../../src/shared/logger.js';
 import { openBrowser, openPage } from '../../browser/browser.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { CLI, environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { CLI, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(300_000);
 

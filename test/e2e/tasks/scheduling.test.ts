@@ -6,7 +6,8 @@
 import { Worker } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { cli, environmentFor, TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { cli, environmentFor, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

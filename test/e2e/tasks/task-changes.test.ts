@@ -1,7 +1,8 @@
 /** The commands that change existing tasks, on a real cluster. */
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { startCli, TestCluster, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { startCli, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

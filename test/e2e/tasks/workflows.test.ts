@@ -7,7 +7,8 @@ import type { QuorateClient, WorkflowView } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { packageRoot } from '../../support/package-root.js';
-import { TestCluster, temporary, waitFor } from '../cluster.js';
+import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(600_000);
 

@@ -8,9 +8,9 @@ import { SubmitTransport } from '../../../src/client/transport/submit-socket.js'
 import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';
+import { waitUntil } from '../../support/wait.js';
 import { serve } from '../../unit/manager/http-helpers.js';
 import { startTlsCluster } from '../../unit/manager/in-process.js';
-import { until } from '../../unit/manager/process-helpers.js';
 
 const REQUEST_CHANNEL = 'http.client.request.start';
 
@@ -31,11 +31,11 @@ t.test('a socket keeps the limits of its token, and the client survives its lead
   subscribe(REQUEST_CHANNEL, count);
   t.teardown(() => void unsubscribe(REQUEST_CHANNEL, count));
   const untilSocket = () =>
-    until(async () => {
+    waitUntil('a submit over a socket', async () => {
       const before = httpSubmits;
       await client.submit('mail');
       return httpSubmits === before;
-    }, 'a submit over a socket');
+    });
 
   await client.submit('mail', null, { id: 'over-http' });
   await untilSocket();

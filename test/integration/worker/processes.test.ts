@@ -9,12 +9,13 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { getDefaultSlots } from '../../../src/worker/create-handlers.js';
 import { createOutcome, finishedAttempt } from '../../../src/worker/executors/executor.js';
-import { isAlive, waitFor } from '../../e2e/cluster.js';
+import { isAlive } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { settle } from '../../manual-clock.js';
 import { slow } from '../../slow.js';
 import { NEEDS_PYTHON } from '../../support/python.js';
+import { waitFor } from '../../support/wait.js';
 import { assignment, handler, started } from '../../unit/worker/helpers.js';
 import { open, TASKS } from '../../unit/worker/process-pool.js';
 

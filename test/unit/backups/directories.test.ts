@@ -7,7 +7,8 @@ import type { Replica } from '../../../src/manager/replica/replica.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { remove, temporary } from '../../support/processes.js';
-import { memoryLogger, until } from '../manager/process-helpers.js';
+import { waitUntil } from '../../support/wait.js';
+import { memoryLogger } from '../manager/process-helpers.js';
 
 const META = { index: 7, term: 2, configuration: UNKNOWN_CLUSTER };
 const LEADER_ID = 3;
@@ -54,18 +55,18 @@ for (const isShared of [false, true])
       };
 
       const followers = [startManager(1), startManager(2)];
-      await until(() => waiting.size === 2, 'the followers have found that a backup is due');
+      await waitUntil('the followers have found that a backup is due', () => waiting.size === 2);
       const schedules = [...followers, startManager(LEADER_ID)];
       t.teardown(async () => {
         await Promise.all(schedules.map((schedule) => schedule.stop()));
         remove(root);
       });
 
-      await until(() => schedules[2]?.stats.succeeded === 1, "the leader's backup");
-      await until(async () => {
+      await waitUntil("the leader's backup", () => schedules[2]?.stats.succeeded === 1);
+      await waitUntil('every follower has a backup', async () => {
         await clock.advance(10_000);
         return followers.every(({ stats }) => stats.newestAt !== null);
-      }, 'every follower has a backup');
+      });
 
       t.same(
         schedules.map(({ stats }) => stats.succeeded),
@@ -94,7 +95,7 @@ t.test('a backup that hangs counts as failing', async (t) => {
 
   const source = { replica, clock, version: '1', logger: memoryLogger() };
   const { stats } = scheduleBackups(source, { everyMs: 60_000, keep: 2, directory });
-  await until(() => isHanging, 'the backup has begun');
+  await waitUntil('the backup has begun', () => isHanging);
   await clock.advance(14 * 60_000);
   t.equal(stats.error, null);
 

@@ -9,9 +9,9 @@ import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpTransport } from '../../../src/client/transport/http-call.js';
 import { readConsoleKey } from '../../../src/manager/keys/console-key.js';
 import t from '../../exact-tap.js';
+import { waitUntil } from '../../support/wait.js';
 import { isProblem, sendRequest, serve } from '../manager/http-helpers.js';
 import { EMPTY_INPUT, InProcessCluster } from '../manager/in-process.js';
-import { until } from '../manager/process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -106,10 +106,10 @@ t.test(
     await cluster.stop(1);
     await cluster.leads();
     // During an election, no manager can answer.
-    await until(
+    await waitUntil(
+      'the task, from another manager',
       async () =>
         (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200,
-      'the task, from another manager',
     );
     isProblem(
       t,

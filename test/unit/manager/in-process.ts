@@ -20,7 +20,8 @@ import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import type { Test } from '../../exact-tap.js';
-import { freePort, until } from './process-helpers.js';
+import { waitUntil } from '../../support/wait.js';
+import { freePort } from './process-helpers.js';
 
 /** Returns requests for tasks with the ids `tag-0`, `tag-1` and so on. */
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>
@@ -93,7 +94,10 @@ export class InProcessCluster {
     const cluster = await InProcessCluster.create(t, count, flags);
     await Promise.all(cluster.#ports.map((_, index) => cluster.start(index + 1)));
     await cluster.leads();
-    await until(() => cluster.at(1).replica.members.book.minVoters === 0, 'the cluster is open');
+    await waitUntil(
+      'the cluster is open',
+      () => cluster.at(1).replica.members.book.minVoters === 0,
+    );
     return cluster;
   }
 
@@ -172,7 +176,7 @@ export class InProcessCluster {
 
   /** Waits for a leader, and returns its id. */
   async leads(): Promise<number> {
-    await until(() => this.leader !== null, 'a leader');
+    await waitUntil('a leader', () => this.leader !== null);
     return this.leader as number;
   }
 
@@ -211,7 +215,7 @@ export class InProcessCluster {
       return false;
     };
 
-    await until(tryOnce, () => `manager ${id} to answer ${name}: ${JSON.stringify(result)}`);
+    await waitUntil(() => `manager ${id} to answer ${name}: ${JSON.stringify(result)}`, tryOnce);
     return (result as unknown as { readonly response: ResponseOf<Name> }).response;
   }
 
@@ -237,7 +241,7 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
 
     // `createJoinIntent` waits five seconds for one response, and a starved machine can stall for
     // longer. So the call is repeated, as a manager that joins by itself would repeat it.
-    await until(async () => {
+    await waitUntil('a response from the first manager', async () => {
       try {
         const intent = await createJoinIntent(withToken(managerToken), m1.apiAddress, systemRandom);
         await prepareDirectory(cluster.directoryOf(id), intent);
@@ -246,13 +250,13 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
         if (error instanceof QuorateError && error.code === 'noLeader') return false;
         throw error;
       }
-    }, 'a response from the first manager');
+    });
 
     return cluster.start(id, {}, { clock, token: () => managerToken });
   }
 
   const managers = [m1, await joinManager(), await joinManager()];
-  await until(() => m1.replica.status().configuration.voters.length === 3, 'three voters');
+  await waitUntil('three voters', () => m1.replica.status().configuration.voters.length === 3);
 
   return {
     cluster,

@@ -1,24 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { freePort as freePortBut } from '../../../src/cli/lib/processes/children.js';
 import { encodeFrameHeader, type FrameType } from '../../../src/manager/peers/frames.js';
 import type { Logger, LogLevel } from '../../../src/shared/logger.js';
-
-/**
- * Resolves when the condition holds, or throws with `what` after `ms`. The default is long enough
- * for a slow machine.
- */
-export async function until(
-  condition: () => boolean | Promise<boolean>,
-  what: string | (() => string),
-  ms = 90_000,
-): Promise<void> {
-  const deadlineMs = performance.now() + ms;
-  while (!(await condition())) {
-    if (performance.now() > deadlineMs)
-      throw new Error(`waited ${ms} ms in vain for: ${typeof what === 'string' ? what : what()}`);
-    await delay(2);
-  }
-}
 
 const taken = new Set<number>();
 

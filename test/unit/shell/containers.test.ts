@@ -27,7 +27,7 @@ import {
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
-import { until } from '../manager/process-helpers.js';
+import { waitUntil } from '../../support/wait.js';
 
 t.test('image names are parsed as registries expect', async (t) => {
   const digest = `sha256:${'ab'.repeat(32)}`;
@@ -264,8 +264,7 @@ t.test('a worker logs once that the container engine does not respond', async (t
     child: () => logger,
   };
   const clock = new ManualClock();
-  const sweepScheduled = (): Promise<void> =>
-    until(() => clock.pending > 0, 'the next sweep is scheduled');
+  const sweepScheduled = () => waitUntil('the next sweep is scheduled', () => clock.pending > 0);
   const socket = join(t.testdir(), 'none.sock');
   const executor = new ContainerExecutor({
     socket,
@@ -322,7 +321,7 @@ t.test('a worker that has left instances waits a minute for its engine, once', a
       });
     while (!isOpen) {
       // One timer is that of the next periodic sweep, and the other is that of the wait.
-      await until(() => isOpen || clock.pending > 1, 'the worker waits, or has started');
+      await waitUntil('the worker waits, or has started', () => isOpen || clock.pending > 1);
       if (!isOpen) await clock.step();
     }
 

@@ -11,10 +11,11 @@ import type { ProcessPool } from '../../../src/worker/executors/handler/processe
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import type { HandlerOptions } from '../../../src/worker/options.js';
 import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
-import { temporary, waitFor } from '../../e2e/cluster.js';
+import { temporary } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { PYTHON } from '../../support/python.js';
+import { waitFor } from '../../support/wait.js';
 import { assignment } from './helpers.js';
 
 /** `evaluate` runs its input as the body of a handler. */

@@ -2,10 +2,11 @@
 import { writeFileSync } from 'node:fs';
 import { decodeValue } from '../../../src/shared/payload.js';
 import type { ExecutionOutcome } from '../../../src/worker/executors/executor.js';
-import { isAlive, waitFor } from '../../e2e/cluster.js';
+import { isAlive } from '../../e2e/cluster.js';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { findPython, NEEDS_PYTHON, PYTHON } from '../../support/python.js';
+import { waitFor } from '../../support/wait.js';
 import { assignment } from './helpers.js';
 import { open, TASKS } from './process-pool.js';
 

@@ -9,12 +9,13 @@
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { WorkerOutput } from '../../../src/worker/executors/handler/processes/worker-output.js';
-import { isAlive, temporary, waitFor } from '../../e2e/cluster.js';
+import { isAlive, temporary } from '../../e2e/cluster.js';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { containing } from '../../pattern.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
+import { waitFor } from '../../support/wait.js';
 import { open, TASKS } from './process-pool.js';
 
 t.setTimeout(0);

@@ -8,9 +8,9 @@ import { QuorateClient } from '../../../src/client/index.js';
 import type { Handler } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { StoppedError, Worker } from '../../../src/worker/index.js';
-import { waitFor } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 import { isQuick } from '../../slow.js';
+import { waitFor } from '../../support/wait.js';
 import { InProcessCluster } from '../manager/in-process.js';
 import { take } from '../sdk/stream-events.js';
 

@@ -9,9 +9,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { waitFor } from '../../e2e/cluster.js';
 import t, { type Test } from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
+import { waitFor } from '../../support/wait.js';
 import { handler, setUp } from './helpers.js';
 
 t.setTimeout(300_000);

@@ -6,8 +6,9 @@ import { Worker } from '../../../src/worker/worker.js';
 import { temporary } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
+import { waitUntil } from '../../support/wait.js';
 import { InProcessCluster } from '../manager/in-process.js';
-import { freePort, until } from '../manager/process-helpers.js';
+import { freePort } from '../manager/process-helpers.js';
 import { faultsOf, missingIn, promtool } from '../metrics/rules.js';
 import { handler, setUp } from './helpers.js';
 
@@ -94,7 +95,7 @@ t.test('a worker that waits to learn its cluster answers probes meanwhile', asyn
   const deadAddress = `http://127.0.0.1:${await freePort()}`;
   const moved = cluster.closing(new Worker({ ...options, managers: [deadAddress], listenMetrics }));
   moved.start().catch(() => {});
-  await until(() => moved.metricsPort !== null, 'the worker serves its metrics');
+  await waitUntil('the worker serves its metrics', () => moved.metricsPort !== null);
 
   const ask = (path: string) => fetch(`http://127.0.0.1:${moved.metricsPort}${path}`);
   t.equal((await ask('/healthz')).status, 200);

@@ -24,8 +24,8 @@ import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
+import { waitUntil } from '../../../support/wait.js';
 import { succeeded, VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';
-import { until } from '../../../unit/manager/process-helpers.js';
 
 const GB = 1e9;
 
@@ -387,7 +387,7 @@ t.test('the reserve file begins small, grows with the data, and does not shrink'
 
   const getReserveMiB = async (): Promise<number> => {
     clock.jump(60_000);
-    await until(() => clock.pending === 1, 'the next check to be planned');
+    await waitUntil('the next check to be planned', () => clock.pending === 1);
     return statSync(join(directory, 'reserve')).size / 2 ** 20;
   };
   const capMiB = reserveBytes(GB, disk.space?.sizeBytes ?? 0, 1 << 30) / 2 ** 20;

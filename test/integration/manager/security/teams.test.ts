@@ -24,8 +24,8 @@ import { Worker } from '../../../../src/worker/index.js';
 import { fetchWith } from '../../../e2e/http.js';
 import t from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';
+import { waitUntil } from '../../../support/wait.js';
 import { startTlsCluster } from '../../../unit/manager/in-process.js';
-import { until } from '../../../unit/manager/process-helpers.js';
 import { ALLOWED_ROLES } from '../../../unit/manager/security/route-roles.js';
 
 t.setTimeout(300_000);
@@ -169,7 +169,7 @@ t.test("no route shows or changes another team's work", async (t) => {
   // No node runs programs, so it is blocked and needs attention.
   await admin.services.upsert(FOREIGN, { command: ['true'], mode: 'global', queue: FOREIGN });
   const service = () => m1.replica.state.services.byId.get(FOREIGN);
-  await until(() => service() !== undefined, 'the service is applied');
+  await waitUntil('the service is applied', () => service() !== undefined);
 
   const { token: metricsToken } = await admin.tokens.create({
     name: 'prometheus',
@@ -387,7 +387,7 @@ t.test('a caller that has joined a task gets its result, and never cancels it', 
     team.run('billing-echo', 'second', { unique }),
     team.run('billing-echo', 'old', { id: 'old', unique: coalesce }),
   ]);
-  await until(() => m1.replica.state.tasks.has('old' as never), 'the first input');
+  await waitUntil('the first input', () => m1.replica.state.tasks.has('old' as never));
 
   // The first three calls join an existing task. Only the last creates one, and so cancels it.
   await giveUp('third', { unique });
@@ -427,9 +427,9 @@ t.test("explain names no other team's work on a shared worker", async (t) => {
     id: 'foreign-running',
     queue: 'foreign-busy',
   });
-  await until(
-    () => m1.replica.state.tasks.get('foreign-running' as never)?.status.state === 'running',
+  await waitUntil(
     'a busy node',
+    () => m1.replica.state.tasks.get('foreign-running' as never)?.status.state === 'running',
   );
 
   const { id } = await team.submit('billing-echo', null, options);
@@ -751,7 +751,7 @@ t.test('a bulk retry does not name an ancestor outside the scope of its caller',
   const token = await createToken('packer', 'submit', ['billing-unserved']);
   const packer = closing(new QuorateClient({ managers: [m1.apiAddress], token }));
   const parent = await team.submit('billing-parent', 'billing-unserved');
-  await until(() => m1.replica.state.queues.byName.has('billing-unserved'), 'the child');
+  await waitUntil('the child', () => m1.replica.state.queues.byName.has('billing-unserved'));
   const [childId = ''] = (await packer.listTasks()).map(({ id }) => id);
 
   await team.cancel(childId);

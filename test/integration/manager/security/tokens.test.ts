@@ -16,9 +16,9 @@ import type { Route } from '../../../../src/protocol/routes/route.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';
 import t, { type Test } from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';
+import { waitUntil } from '../../../support/wait.js';
 import { sendRequest } from '../../../unit/manager/http-helpers.js';
 import { CALL_MS, EMPTY_INPUT, InProcessCluster } from '../../../unit/manager/in-process.js';
-import { until } from '../../../unit/manager/process-helpers.js';
 import { ALLOWED_ROLES, SCOPED_ROUTES } from '../../../unit/manager/security/route-roles.js';
 
 t.setTimeout(300_000);
@@ -181,7 +181,7 @@ t.test(
       if (result.kind === 'rejected') rejections.add(result.problem.code);
       return result.kind === 'ok';
     };
-    await until(tryFirstToken, () => `the first token, not ${[...rejections].join(', ')}`);
+    await waitUntil(() => `the first token, not ${[...rejections].join(', ')}`, tryFirstToken);
 
     rejections.delete('noLeader');
     t.strictSame([...rejections], []);
@@ -285,9 +285,9 @@ t.test(
       authorization: `Bearer ${admin}`,
     });
     t.equal(revocation.status, 200);
-    await until(
-      async () => (await tryRoute(follower, routes.listTasks, fresh.token)) === 'tokenInvalid',
+    await waitUntil(
       'the follower has heard of it',
+      async () => (await tryRoute(follower, routes.listTasks, fresh.token)) === 'tokenInvalid',
     );
 
     t.match(await cluster.call.call(follower, 'listTasks', EMPTY_INPUT, { timeoutMs: 5000 }), {

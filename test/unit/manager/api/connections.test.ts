@@ -7,8 +7,8 @@ import type { Keyring } from '../../../../src/manager/keys/keyring.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { systemRandom } from '../../../../src/shared/random.js';
 import t from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { serve, TASK } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 t.test('a body in several TLS records is read after a large response', async (t) => {
   const ca = createCa(systemRandom, 'cluster', systemClock.wallMs(), null);
@@ -34,10 +34,10 @@ t.test('a body in several TLS records is read after a large response', async (t)
 
   // An unread response holds the socket in the state that a busy manager has for a moment.
   const { socket } = await send('GET /v1/tasks/large');
-  await until(() => socket.writableNeedDrain, 'the response');
+  await waitUntil('the response', () => socket.writableNeedDrain);
   // A TLS record holds 16 KiB, so this body needs two.
   await send('POST /v1/tasks', JSON.stringify(TASK).padEnd(20_000));
-  await until(() => calls.length === 2 || errors.length > 0, 'the submit');
+  await waitUntil('the submit', () => calls.length === 2 || errors.length > 0);
   t.same(errors, []);
   if (errors.length > 0) return;
 
@@ -45,7 +45,7 @@ t.test('a body in several TLS records is read after a large response', async (t)
   client.on('data', (chunk) => {
     tail = (tail + chunk).slice(-1000);
   });
-  await until(() => tail.includes('"existing"'), 'its response');
+  await waitUntil('its response', () => tail.includes('"existing"'));
   // The response to the submit directly follows the end of the large response.
   t.match(tail, /x"}HTTP\/1.1 20\d/);
 });

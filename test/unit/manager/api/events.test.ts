@@ -6,9 +6,9 @@ import type { EventLine, EventView } from '../../../../src/protocol/events.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
 import { containing } from '../../../pattern.js';
+import { waitUntil } from '../../../support/wait.js';
 import { sendRequest, serve } from '../http-helpers.js';
 import { InProcessCluster, tasks } from '../in-process.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -142,7 +142,7 @@ t.test(
       }
     })();
 
-    await until(() => cluster.at(1).replica.waiters.events.size > 0, 'the reader');
+    await waitUntil('the reader', () => cluster.at(1).replica.waiters.events.size > 0);
     await cluster.submit(1, tasks('b', 5));
     await reading;
 
@@ -150,7 +150,7 @@ t.test(
       seen.map(({ id }) => id),
       ['b-0', 'b-1', 'b-2', 'b-3', 'b-4'],
     );
-    await until(() => cluster.at(1).replica.waiters.events.size === 0, 'the reader to be gone');
+    await waitUntil('the reader to be gone', () => cluster.at(1).replica.waiters.events.size === 0);
   },
 );
 
@@ -188,7 +188,7 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
     for (let seconds = 0; !ended && seconds < 1000; seconds++) await clock.advance(1000);
     t.ok(ended, 'the stream ended');
     t.ok(producedLines < 500, `${producedLines} lines of 100 kB were produced`);
-    await until(() => server.stats.readers === 0, 'its place to be free');
+    await waitUntil('its place to be free', () => server.stats.readers === 0);
     return response;
   };
 
@@ -197,9 +197,9 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
   dead.on('error', () => {});
   t.equal(server.stats.connections(), 1);
   await clock.advance(10_000);
-  await until(
-    () => server.stats.connections() === 0,
+  await waitUntil(
     'the connection of the dead reader to be closed',
+    () => server.stats.connections() === 0,
   );
 
   // This reader wakes up in time to learn why its stream has ended.

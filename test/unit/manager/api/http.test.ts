@@ -18,8 +18,8 @@ import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';
+import { waitUntil } from '../../../support/wait.js';
 import { isProblem, pushed, sendRequest, serve, TASK, taken } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -201,11 +201,11 @@ t.test(
       .resume();
 
     const names = (): string => calls.map(({ name }) => name).join(' ');
-    await until(
-      () => /submitTask/.test(names()) && /getTask/.test(names()) && server.stats.watchers === 1,
+    await waitUntil(
       'all calls have come in',
+      () => /submitTask/.test(names()) && /getTask/.test(names()) && server.stats.watchers === 1,
     );
-    await until(() => server.stats.connections() >= 4, 'all are connected');
+    await waitUntil('all are connected', () => server.stats.connections() >= 4);
 
     const graceMs = 60_000;
     const closing = server.close(graceMs);
@@ -220,7 +220,7 @@ t.test(
     const startedAt = performance.now();
     await closing;
     t.ok(performance.now() - startedAt < graceMs / 2, 'no waiting for the idle connection');
-    await until(() => idleEnded, 'the idle connection is closed');
+    await waitUntil('the idle connection is closed', () => idleEnded);
     await t.rejects(
       sendRequest(base, 'GET', '/v1/leader'),
       { code: 'ECONNREFUSED' },
@@ -305,10 +305,10 @@ t.test('an unread body that breaks off does no harm', async (t) => {
   socket.write(
     'GET /v1/nodes/n HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n5\r\nab',
   );
-  await until(() => calls.length === 1, 'the handler is called');
+  await waitUntil('the handler is called', () => calls.length === 1);
 
   socket.resetAndDestroy();
-  await until(() => server.stats.connections() === 0, 'the manager notices the reset');
+  await waitUntil('the manager notices the reset', () => server.stats.connections() === 0);
 
   t.equal((await sendRequest(base, 'GET', '/v1/leader')).status, 200);
 });
@@ -317,7 +317,7 @@ t.test('a handler that never answers delays closing only by the grace period', a
   const { server, base, calls } = await serve({ getNode: () => new Promise(() => {}) });
   const hanging = sendRequest(base, 'GET', '/v1/nodes/n');
   hanging.catch(() => {});
-  await until(() => calls.length === 1, 'the handler is called');
+  await waitUntil('the handler is called', () => calls.length === 1);
 
   await server.close(100);
   await t.rejects(hanging, { code: 'ECONNRESET' });
@@ -373,20 +373,20 @@ t.test('invalid HTTP gets an HTTP error, and the number of connections is limite
   });
   stubborn.write('nonsense\r\n\r\n');
   await once(stubborn, 'data');
-  await until(() => {
+  await waitUntil('a client that keeps sending is disconnected', () => {
     if (!cutOff) stubborn.write('more\r\n');
     return cutOff;
-  }, 'a client that keeps sending is disconnected');
+  });
 
   const held = [1, 2, 3].map(() => connect(port, '127.0.0.1').on('error', () => {}));
-  await until(() => server.stats.connections() === 3, 'three are connected');
+  await waitUntil('three are connected', () => server.stats.connections() === 3);
   let dropped = false;
   connect(port, '127.0.0.1')
     .on('error', () => {})
     .on('close', () => {
       dropped = true;
     });
-  await until(() => dropped, 'the fourth is dropped');
+  await waitUntil('the fourth is dropped', () => dropped);
   t.equal(server.stats.connectionsDropped, 1);
 
   for (const socket of held) socket.destroy();

@@ -15,8 +15,8 @@ import { encodeValue } from '../../../../src/shared/payload.js';
 import { defineHandlers, Worker } from '../../../../src/worker/index.js';
 import { cli } from '../../../e2e/cluster.js';
 import t from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { InProcessCluster } from '../in-process.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(120_000);
 
@@ -108,7 +108,7 @@ t.test('large values and bytes reach handlers, callers and dependents', async (t
   t.same(await client.run('reverse', Buffer.alloc(0)), new Uint8Array());
   t.same((await client.getTask('b')).run, runOf({ input: BYTES }, 'reverse'));
 
-  await until(() => seen.length > 0, 'the worker emits its event');
+  await waitUntil('the worker emits its event', () => seen.length > 0);
   t.same(seen, [BYTES, reversed]);
 
   const flow = client.workflow('f');
@@ -356,7 +356,7 @@ t.test('a result that is not what it declares is the error of its reader', async
   async function finish(id: string, result: object): Promise<unknown> {
     const running = untyped.run('remote', null, { id });
     running.catch(() => {});
-    await until(() => lines.includes(`"taskId":"${id}"`), 'it is assigned');
+    await waitUntil('it is assigned', () => lines.includes(`"taskId":"${id}"`));
 
     const task = await curl(`/tasks/${id}`);
     const items = [{ taskId: id, epoch: task.epoch, state: 'succeeded', result }];
@@ -374,7 +374,7 @@ t.test('a result that is not what it declares is the error of its reader', async
   t.same(await finish('plain', { value: LARGE }), LARGE);
 
   await untyped.submit('remote', LARGE, { id: 'assigned' });
-  await until(() => /"taskId":"assigned".*\n/.test(lines), 'it is assigned');
+  await waitUntil('it is assigned', () => /"taskId":"assigned".*\n/.test(lines));
   t.ok(lines.includes(`"input":${TEXT}`), 'a worker that speaks JSON gets the plain input');
 
   // A search skips the unreadable results, but a task that needs such a result fails.

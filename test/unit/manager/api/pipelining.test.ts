@@ -4,8 +4,8 @@
 import { connect } from 'node:net';
 import { BodyBudget, MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.js';
 import t from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { serve } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 t.test('a caller who hangs up frees what its pipelined requests have held', async (t) => {
   const bodies = new BodyBudget(100_000);
@@ -25,10 +25,10 @@ t.test('a caller who hangs up frees what its pipelined requests have held', asyn
   const headers = `host: localhost\r\ncontent-type: application/json\r\ncontent-length: ${body.length}`;
   const socket = connect(port, '127.0.0.1');
   socket.write(`POST /v1/tasks HTTP/1.1\r\n${headers}\r\n\r\n${body}`.repeat(3));
-  await until(() => signals.length === 3, 'all requests have reached their handler');
+  await waitUntil('all requests have reached their handler', () => signals.length === 3);
 
   socket.destroy();
-  await until(() => signals.some((signal) => signal.aborted), 'the manager has noticed');
+  await waitUntil('the manager has noticed', () => signals.some((signal) => signal.aborted));
 
   t.same(
     signals.map((signal) => signal.aborted),

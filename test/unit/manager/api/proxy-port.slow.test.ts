@@ -16,8 +16,9 @@ import { bearer, nodeHeader, withSystemCa } from '../../../../src/protocol/token
 import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import t from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { startTlsCluster } from '../in-process.js';
-import { freePort, until } from '../process-helpers.js';
+import { freePort } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -72,7 +73,7 @@ t.test('the port for proxies', async (t) => {
     const text = await response.text();
     return response.ok ? 'ok' : JSON.parse(text).code;
   };
-  await until(async () => (await ask('GET /readyz')) === 'ok', 'm3 is ready');
+  await waitUntil('m3 is ready', async () => (await ask('GET /readyz')) === 'ok');
 
   await t.test('needs a token for every route, and admits no manager', async (t) => {
     for (const { method, path, role } of Object.values(routes)) {
@@ -147,10 +148,10 @@ t.test('the port for proxies', async (t) => {
       t.equal((await client.cluster.get()).role, 'leader');
 
       await client.apply({ services: { s: { command: ['sleep', '300'] } } });
-      await until(async () => {
+      await waitUntil('an instance', async () => {
         const tasks = await client.listTasks({ kind: 'all', state: 'running' });
         return tasks.some(({ kind }) => kind === 'instance');
-      }, 'an instance');
+      });
 
       // Record the id of each command that a manager asks a worker to create.
       const { exec } = WorkerRequests.prototype;
@@ -170,7 +171,7 @@ t.test('the port for proxies', async (t) => {
   );
 
   await admin.nodes.delete('w');
-  await until(async () => (await countClaims()) === 2, 'a removed worker joins again');
+  await waitUntil('a removed worker joins again', async () => (await countClaims()) === 2);
 
   // Revoking a join token also revokes the node tokens that were claimed with it.
   await worker.close({ timeout: 0 });

@@ -7,8 +7,8 @@ import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
 import t from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { heartbeat, isProblem, pushed, sendRequest, serve } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -60,18 +60,18 @@ t.test(
 
     // The worker ends the first stream.
     first.leave.abort();
-    await until(
-      () => streams[0]?.context.signal.aborted === true && streams[0].returned(),
+    await waitUntil(
       'the handler hears that the caller left',
+      () => streams[0]?.context.signal.aborted === true && streams[0].returned(),
     );
-    await until(() => server.stats.watchers === 1, 'its place is free');
+    await waitUntil('its place is free', () => server.stats.watchers === 1);
 
     // The manager ends the second stream.
     streams[1]?.push({ type: 'end', reason: 'leadershipMoved', leader: 'http://127.0.0.1:1' });
     streams[1]?.push(null);
     t.match((await second.lines.next()).value, { type: 'end', reason: 'leadershipMoved' });
     t.equal((await second.lines.next()).done, true);
-    await until(() => server.stats.watchers === 0, 'none left');
+    await waitUntil('none left', () => server.stats.watchers === 0);
 
     await transport.close();
     await server.close();
@@ -101,15 +101,15 @@ t.test('a stalled watcher causes back pressure instead of buffering', async (t) 
   socket.pause();
 
   let seen = -1;
-  await until(async () => {
+  await waitUntil('the producer is blocked', async () => {
     const before = produced;
     await delay(50);
     seen = produced;
     return produced > 0 && produced === before;
-  }, 'the producer is blocked');
+  });
   t.ok(seen < 5000, `${seen} lines of 10 kB were produced for a stalled reader`);
 
   socket.destroy();
-  await until(() => server.stats.watchers === 0, 'the stream ends when its reader leaves');
+  await waitUntil('the stream ends when its reader leaves', () => server.stats.watchers === 0);
   await server.close();
 });

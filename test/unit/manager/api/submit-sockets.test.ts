@@ -21,8 +21,8 @@ import {
 import type { RequestOptions } from '../../../../src/protocol/transport.js';
 import { type Clock, systemClock } from '../../../../src/shared/clock.js';
 import t, { type Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { sendRequest, serve, TASK, taken } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 const TOKEN = 'secret';
 const AUTHORIZATION = `Bearer ${TOKEN}`;
@@ -129,7 +129,7 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
     fireTimers(ms: number): void {
       for (const timer of [...timers]) if (timer.ms === ms) timer.call();
     },
-    untilSocket: () => until(async () => !(await usesHttp()), 'a submit over the socket'),
+    untilSocket: () => waitUntil('a submit over the socket', async () => !(await usesHttp())),
     /** Submits often enough to open a socket, and to let its request arrive. */
     async keepSubmitting(submitOptions?: SubmitOptions, gapMs = 0): Promise<void> {
       for (let count = 0; count < 3 * MIN_OFFERS; count++) {
@@ -152,8 +152,8 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
         return once(signal, 'abort');
       };
       const result = submit(submitOptions);
-      await until(() => signal !== undefined, 'the handler waits');
-      return { result, untilAborted: () => until(() => signal?.aborted === true, 'an abort') };
+      await waitUntil('the handler waits', () => signal !== undefined);
+      return { result, untilAborted: () => waitUntil('an abort', () => signal?.aborted === true) };
     },
   };
 }
@@ -217,11 +217,11 @@ t.test('a new leader gets a socket while a call still waits at the old leader', 
     await submit(atNext);
     return next.requests.length === before;
   };
-  await until(usesSocket, 'a submit over a socket to the new leader', 20_000);
+  await waitUntil('a submit over a socket to the new leader', usesSocket, undefined, 20_000);
 
   controller.abort();
   await result;
-  await until(() => upgrades[0]?.destroyed === true, 'the old socket is closed');
+  await waitUntil('the old socket is closed', () => upgrades[0]?.destroyed === true);
   t.ok(await usesSocket(), 'the end of the old socket leaves the new socket in use');
 
   next.state.during = () => fireTimers(10_000);
@@ -279,7 +279,7 @@ t.test(
     const { state, keepSubmitting, untilSocket, submit, upgrades } = await open(t);
     state.refusesUpgrades = true;
     await keepSubmitting();
-    await until(() => upgrades[0]?.destroyed === true, 'the refusal');
+    await waitUntil('the refusal', () => upgrades[0]?.destroyed === true);
     state.refusesUpgrades = false;
 
     await keepSubmitting();
@@ -415,7 +415,7 @@ t.test('a stopping manager responds to an open call, and waits for no frozen cli
     isClosed = true;
   });
   t.same(await result, ACCEPTED);
-  await until(() => isClosed, 'the server has closed', 20_000);
+  await waitUntil('the server has closed', () => isClosed, undefined, 20_000);
 });
 
 t.test('a socket serves no other route, no malformed call and no second call', async (t) => {
@@ -443,7 +443,7 @@ t.test('a socket serves no other route, no malformed call and no second call', a
   state.during = () => once(webSocket, 'sentBoth');
   webSocket.send(JSON.stringify(MESSAGE));
   webSocket.send(JSON.stringify({ ...MESSAGE, id: 2 }));
-  await until(() => calls.length > 0, 'the first call');
+  await waitUntil('the first call', () => calls.length > 0);
   webSocket.emit('sentBoth');
   t.same([await untilClosed(webSocket), calls.length], [GOING_AWAY, 1]);
 });
@@ -456,7 +456,7 @@ t.test('a caller that does not read its responses gets no further response', asy
   const atManager = upgrades[0] as Socket;
   webSocket.pause();
   webSocket.send(JSON.stringify(MESSAGE));
-  await until(() => atManager.writableLength > 0, 'a response that waits');
+  await waitUntil('a response that waits', () => atManager.writableLength > 0);
 
   const secondCall = once(atManager, 'data');
   webSocket.send(JSON.stringify(MESSAGE));
@@ -478,6 +478,6 @@ for (const [side, idleMs] of [
     t.notOk(await usesHttp());
 
     fireTimers(idleMs);
-    await until(() => upgrades[0]?.destroyed === true, 'the socket is closed', 5000);
+    await waitUntil('the socket is closed', () => upgrades[0]?.destroyed === true, undefined, 5000);
     t.same(await submit(), ACCEPTED);
   });

@@ -14,8 +14,8 @@ import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
 import { createDialer } from '../../../../src/worker/connection/websocket.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t, { type Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { serve } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 /** Starts the real server with fake handlers. By default these return `{ answerOf: ROUTE }`. */
 async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> = {}) {
@@ -198,9 +198,10 @@ t.test(
       await once(socket, 'data');
 
       socket.write('more');
-      await until(
-        () => server.stats.connections() === 0,
+      await waitUntil(
         `no connection after ${request.slice(0, 20)}`,
+        () => server.stats.connections() === 0,
+        undefined,
         10_000,
       );
       t.pass(request.slice(0, 20));
@@ -230,7 +231,7 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
     socket.send(
       `{"id":${++id},"call":"getRegistration","input":{"params":{"id":"n"}},"padding":[${'0,'.repeat(numbers)}0]}`,
     );
-    await until(() => held.length > before || responses.has(id), 'the call to arrive');
+    await waitUntil('the call to arrive', () => held.length > before || responses.has(id));
     return held.length > before;
   };
 
@@ -258,7 +259,7 @@ t.test('a worker learns that its connection was accepted before it is open', asy
 
   const socket = createDialer(keys)(`http://127.0.0.1:${port}`, events, null);
   t.teardown(() => socket.close());
-  await until(() => seen.some((event) => event !== 'accepted'), 'the handshake');
+  await waitUntil('the handshake', () => seen.some((event) => event !== 'accepted'));
 
   t.strictSame(seen, ['accepted', 'open']);
 });

@@ -13,8 +13,8 @@ import { systemClock } from '../../../../src/shared/clock.js';
 import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
 import type { Test } from '../../../exact-tap.js';
 import { seededRandom } from '../../../support/seeded-random.js';
+import { waitUntil } from '../../../support/wait.js';
 import { startTlsCluster } from '../in-process.js';
-import { until } from '../process-helpers.js';
 import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.js';
 import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.js';
 
@@ -97,7 +97,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     const watch = m1.replica.leadership?.watch(nodeId(NODE.id), toSession(session));
     const { id: taskId } = await admin.submit('team', null, { maxAttempts: 1 });
     const getEpoch = () => m1.replica.state.tasks.get(toTaskId(taskId))?.status.epoch ?? 0;
-    await until(() => getEpoch() > 0, `an assignment after ${JSON.stringify(registered)}`);
+    await waitUntil(`an assignment after ${JSON.stringify(registered)}`, () => getEpoch() > 0);
     watch?.close();
 
     const attempt = () => ({ taskId, epoch: getEpoch() });
@@ -250,11 +250,11 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
 
     const [first, second] = restarted as [RunningManager, RunningManager];
     let records: object[] = [];
-    await until(() => {
+    await waitUntil('the same revision', () => {
       if (first.replica.state.revision !== second.replica.state.revision) return false;
       records = [getRecords(first), getRecords(second)];
       return true;
-    }, 'the same revision');
+    });
 
     t.strictSame(records[0], records[1]);
     t.strictSame(faults, []);

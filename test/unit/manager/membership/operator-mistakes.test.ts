@@ -17,8 +17,8 @@ import { readKeyring } from '../../../../src/manager/keys/keyring.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
+import { waitUntil } from '../../../support/wait.js';
 import { EMPTY_INPUT, InProcessCluster, startTlsCluster } from '../in-process.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -87,7 +87,7 @@ slow.test(
       const keyring = readKeyring(cluster.directoryOf(id));
       return new X509Certificate(keyring?.own?.certificate ?? '').verify(publicKey);
     };
-    await until(() => [1, 2, 3].every(hasNewCertificate), 'new certificates');
+    await waitUntil('new certificates', () => [1, 2, 3].every(hasNewCertificate));
     await t.rejects(admin.ca.prune(), { code: 'caInUse', message: /tokens from before.*managers/ });
 
     // Replace the tokens from before the rotation.
@@ -102,11 +102,11 @@ slow.test(
     const isSilent = async () =>
       cluster.at(await cluster.leads()).replica.membership.health.silentMs(serverId) > 0;
     await cluster.stop(3);
-    await until(isSilent, 'm3 is silent');
+    await waitUntil('m3 is silent', isSilent);
     await t.rejects(client.ca.prune(), { code: 'caInUse', message: /are down.*: m3\./ });
 
     await cluster.start(3, {}, { clock });
-    await until(async () => !(await isSilent()), 'm3 is back');
+    await waitUntil('m3 is back', async () => !(await isSilent()));
     t.equal((await client.ca.prune()).certificates.length, 1);
 
     // `requireLeader` is the check before a rejoin. A fast clock shortens its wait for a leader.
@@ -114,7 +114,7 @@ slow.test(
     await requireLeader(transport, cluster.addressOf(1), systemClock);
 
     for (const id of [2, 3]) await cluster.stop(id);
-    await until(() => cluster.at(1).replica.leaderId === 0, 'no leader');
+    await waitUntil('no leader', () => cluster.at(1).replica.leaderId === 0);
     const fastClock = { ...systemClock, nowMs: () => 100 * systemClock.nowMs() };
     await t.rejects(requireLeader(transport, cluster.addressOf(1), fastClock), {
       code: 'quorumAtRisk',
@@ -133,7 +133,7 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
 
   await cluster.stop(id);
   await cluster.start(id, { backupEvery: '1s', backupTo });
-  await until(() => readdirSync(backupTo).some((name) => name.endsWith('.backup')), 'a backup');
+  await waitUntil('a backup', () => readdirSync(backupTo).some((name) => name.endsWith('.backup')));
 
   // The leader reports that the flags differ, and later that the follower's backups fail.
   await cluster.leads();
@@ -156,18 +156,18 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
   // Restart without the only manager that makes backups.
   const getStoredFlags = (managerId = leader) =>
     cluster.at(managerId).replica.state.settings.managerFlags?.[id];
-  await until(() => getStoredFlags()?.backupEveryMs === 1000, 'the stored flags');
+  await waitUntil('the stored flags', () => getStoredFlags()?.backupEveryMs === 1000);
   for (const managerId of [1, 2, 3]) await cluster.stop(managerId);
   const others = [1, 2, 3].filter((managerId) => managerId !== id);
   await Promise.all(others.map((managerId) => cluster.start(managerId)));
   const findLeader = () =>
     others.find((managerId) => cluster.at(managerId).replica.leadership !== null);
-  await until(() => findLeader() !== undefined, 'a new leader');
+  await waitUntil('a new leader', () => findLeader() !== undefined);
   const next = findLeader() as number;
   await untilAlert(next, /No backups are made/);
 
   // Removing that manager also removes its flags from the state.
   const removal = { ...EMPTY_INPUT, params: { id: `m${id}` } };
   await cluster.ask(next, 'removeManager', removal, () => true);
-  await until(() => getStoredFlags(next) === undefined, 'the end of the stored flags');
+  await waitUntil('the end of the stored flags', () => getStoredFlags(next) === undefined);
 });

@@ -5,8 +5,9 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import t, { type Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { InProcessCluster } from '../in-process.js';
-import { freePort, until } from '../process-helpers.js';
+import { freePort } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -33,12 +34,12 @@ t.test(
     // Each manager lists all three managers.
     for (const id of [1, 2, 3]) {
       let last = await getTargets(id);
-      await until(
+      await waitUntil(
+        () => JSON.stringify(last),
         async () => {
           last = await getTargets(id);
           return last.status === 200;
         },
-        () => JSON.stringify(last),
       );
 
       const clusterId = cluster.at(id).config.clusterId;
@@ -142,7 +143,7 @@ async function checkDiscovery(t: Test, cluster: InProcessCluster): Promise<void>
   };
 
   try {
-    await until(areAllUp, () => `Prometheus to scrape each of them: ${seen}`);
+    await waitUntil(() => `Prometheus to scrape each of them: ${seen}`, areAllUp);
     t.pass('Prometheus finds them');
   } finally {
     prometheus.kill();

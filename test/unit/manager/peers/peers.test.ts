@@ -35,7 +35,8 @@ import { PeerStore } from '../../../../storage/peer-book.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
-import { frame, freePort, memoryLogger, until } from '../process-helpers.js';
+import { waitUntil } from '../../../support/wait.js';
+import { frame, freePort, memoryLogger } from '../process-helpers.js';
 import { tcpWorld } from './tcp-world.js';
 import { transportContract } from './transport-contract.js';
 
@@ -199,7 +200,7 @@ t.test(
     const expected = new Map<string, number>();
     for (const [code, bytes] of cases) {
       const raw = new RawPeer(transport.address, bytes);
-      await until(() => raw.ended, `${code}: the connection ends`);
+      await waitUntil(`${code}: the connection ends`, () => raw.ended);
       t.match(raw.answer(), { type: 'rejection', code, text: /.{10}/ }, code);
       expected.set(code, (expected.get(code) ?? 0) + 1);
     }
@@ -214,7 +215,7 @@ t.test(
       ['frameType', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 77, 7])])],
     ] as [string, Uint8Array][]) {
       const raw = new RawPeer(transport.address, bytes);
-      await until(() => raw.ended, `${code}: the connection ends`);
+      await waitUntil(`${code}: the connection ends`, () => raw.ended);
       t.equal(raw.frames.length, 0, 'no response to garbage');
       expected.set(code, 1);
     }
@@ -232,9 +233,9 @@ t.test(
       transport.address,
       Buffer.concat([greeting(), frame('message', ...encodeMessage(heartbeat(2, 1)))]),
     );
-    await until(
-      () => messages.length === 1 && good.frames.length > 0,
+    await waitUntil(
       'after all that, a real peer is taken, its first message too',
+      () => messages.length === 1 && good.frames.length > 0,
     );
     t.match(good.answer(), {
       type: 'welcome',
@@ -267,7 +268,7 @@ t.test(
         Buffer.concat([greeting(), bytes, frame('message', ...encodeMessage(heartbeat(2, 1)))]),
       );
 
-      await until(() => raw.ended, `${code}: the connection ends`);
+      await waitUntil(`${code}: the connection ends`, () => raw.ended);
       t.same(transport.stats.rejected, { [code]: 1 });
       t.equal(messages.length, 0, 'nothing after it is read');
       await transport.close();
@@ -298,7 +299,7 @@ t.test('random bytes on the peer port do no harm', async (t) => {
       async (bytes) => {
         const raw = new RawPeer(transport.address);
         raw.socket.end(bytes);
-        await until(() => raw.ended, 'the connection ends');
+        await waitUntil('the connection ends', () => raw.ended);
       },
     ),
     { numRuns: Number(process.env['GARBAGE'] ?? 300) },
@@ -309,7 +310,7 @@ t.test('random bytes on the peer port do no harm', async (t) => {
     transport.address,
     Buffer.concat([greeting(), frame('message', ...encodeMessage(heartbeat(2, 1)))]),
   );
-  await until(() => messages.length === 1, 'a real peer is still taken');
+  await waitUntil('a real peer is still taken', () => messages.length === 1);
   good.socket.destroy();
   await transport.close();
 });
@@ -323,10 +324,10 @@ t.test('connections that send no handshake are closed, and their number is limit
   const silent = [...Array(5)].map(() => new RawPeer(transport.address));
   const slow = silent[0] as RawPeer;
   slow.socket.write(PREAMBLE.subarray(0, 3));
-  await until(() => silent.every((raw) => !raw.socket.connecting), 'five are connected');
+  await waitUntil('five are connected', () => silent.every((raw) => !raw.socket.connecting));
 
   const sixth = new RawPeer(transport.address);
-  await until(() => sixth.ended, 'the sixth is refused at once');
+  await waitUntil('the sixth is refused at once', () => sixth.ended);
   t.equal(transport.stats.rejected['tooManyHandshakes'], 1);
 
   await clock.advance(199);
@@ -334,7 +335,7 @@ t.test('connections that send no handshake are closed, and their number is limit
   t.notOk(slow.ended);
 
   await clock.advance(1);
-  await until(() => silent.every((raw) => raw.ended), 'the others after the handshake time');
+  await waitUntil('the others after the handshake time', () => silent.every((raw) => raw.ended));
   t.equal(transport.stats.rejected['handshakeTimeout'], 5);
   await transport.close();
 });
@@ -342,8 +343,8 @@ t.test('connections that send no handshake are closed, and their number is limit
 t.test('a silent incoming link is closed, even if TCP reports no error', async () => {
   const { transport } = await startServer({ limits: { keepaliveMs: 20 } });
   const raw = new RawPeer(transport.address, greeting());
-  await until(() => raw.keepalives > 1, 'we hear keepalives');
-  await until(() => raw.ended, 'and are cut off, since we send none');
+  await waitUntil('we hear keepalives', () => raw.keepalives > 1);
+  await waitUntil('and are cut off, since we send none', () => raw.ended);
   await transport.close();
 });
 
@@ -372,8 +373,8 @@ t.test('a silent outgoing link is closed too', async (t) => {
     },
   );
 
-  await until(() => dialler.transport.peersConnected === 1, 'linked');
-  await until(() => lost.includes(SERVER_2), 'the dialler finds out too');
+  await waitUntil('linked', () => dialler.transport.peersConnected === 1);
+  await waitUntil('the dialler finds out too', () => lost.includes(SERVER_2));
   t.ok(received > 0);
 
   await dialler.transport.close();
@@ -388,14 +389,14 @@ t.test('a silent outgoing link is closed too', async (t) => {
  */
 async function responseTo(transport: TcpTransport, number: number, nonce: string): Promise<string> {
   let reply = '';
-  await until(async () => {
+  await waitUntil('the connection of the previous start to close', async () => {
     const raw = new RawPeer(transport.address, greeting({ start: startOf(number, nonce) }));
-    await until(() => raw.frames.length > 0, 'an answer');
+    await waitUntil('an answer', () => raw.frames.length > 0);
     const { type, code } = raw.answer() as { type: string; code?: string };
     raw.socket.destroy();
     reply = code ?? type;
     return reply !== 'stillConnected';
-  }, 'the connection of the previous start to close');
+  });
   return reply;
 }
 
@@ -404,10 +405,10 @@ t.test(
   async (t) => {
     const { transport } = await startServer();
     const first = new RawPeer(transport.address, greeting());
-    await until(() => first.frames.length === 1, 'the first is in');
+    await waitUntil('the first is in', () => first.frames.length === 1);
 
     const second = new RawPeer(transport.address, greeting({ start: startOf(6, 'six') }));
-    await until(() => second.ended, 'a later start is refused while the first lives');
+    await waitUntil('a later start is refused while the first lives', () => second.ended);
     t.match(second.answer(), { type: 'rejection', code: 'stillConnected' });
     t.notOk(first.ended);
 
@@ -485,7 +486,7 @@ t.test(
   async (t) => {
     const { transport } = await startServer();
     const old = new RawPeer(transport.address, greeting());
-    await until(() => old.frames.length === 1, 'it is let in');
+    await waitUntil('it is let in', () => old.frames.length === 1);
 
     // Server 2 is connected with its start 5, but server 3 reports that it has seen start 6.
     const third = { ...HELLO, serverId: 3, name: 'm3', start: { number: 1, nonce: 'one' } };
@@ -497,14 +498,14 @@ t.test(
         frame('boots', json({ 2: { number: 6, nonce: 'six' } })),
       ]),
     );
-    await until(() => old.ended, 'the connection of the old copy to end');
+    await waitUntil('the connection of the old copy to end', () => old.ended);
 
     t.notOk(other.ended);
     t.equal(await responseTo(transport, 5, 'five'), 'diskRolledBack');
     t.equal(await responseTo(transport, 6, 'six'), 'welcome');
 
     other.socket.write(frame('boots', json({ 2: { number: 'six' } })));
-    await until(() => other.ended, 'unreadable input closes the connection');
+    await waitUntil('unreadable input closes the connection', () => other.ended);
     await transport.close();
   },
 );
@@ -535,7 +536,7 @@ t.test(
 
     const sendHello = async (fields: object): Promise<unknown> => {
       const raw = new RawPeer(transport.address, greeting(fields));
-      await until(() => raw.ended, 'the connection ends');
+      await waitUntil('the connection ends', () => raw.ended);
       return raw.answer();
     };
 
@@ -586,10 +587,10 @@ t.test('a peer that cannot be reached is logged after 5 s, and then rarely', asy
   const failAgainAfter = async (ms: number): Promise<void> => {
     const earlier = transport.getDialFailure?.(SERVER_2);
     clock.jump(ms);
-    await until(() => transport.getDialFailure?.(SERVER_2) !== earlier, 'another attempt');
+    await waitUntil('another attempt', () => transport.getDialFailure?.(SERVER_2) !== earlier);
   };
 
-  await until(() => transport.getDialFailure?.(SERVER_2) !== null, 'the first attempt');
+  await waitUntil('the first attempt', () => transport.getDialFailure?.(SERVER_2) !== null);
   t.equal(countWarnings(), 0, 'the peer may be restarting');
   await failAgainAfter(5000);
   t.equal(
@@ -627,7 +628,7 @@ t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', asyn
       members: reaching(port),
       limits: { rejectedBackoffMs: 30, maxBackoffMs: 30 },
     });
-    await until(() => dialled >= 3, `${code}: dialled again`);
+    await waitUntil(`${code}: dialled again`, () => dialled >= 3);
 
     t.equal(transport.peersConnected, 0);
     t.equal(
@@ -668,7 +669,7 @@ t.test(
         },
       },
     );
-    await until(() => transport.peersConnected === 1, 'linked');
+    await waitUntil('linked', () => transport.peersConnected === 1);
 
     const data = new Uint8Array(256 << 10);
     const big: Message = {
@@ -708,11 +709,11 @@ t.test('a long message is reported while it arrives', async (t) => {
 
   const raw = new RawPeer(transport.address, greeting());
   raw.socket.write(encodeFrameHeader('message', [new Uint8Array(32 << 20)]));
-  await until(() => {
+  await waitUntil('a report', () => {
     clock.set(clock.nowMs() + 50);
     raw.socket.write(new Uint8Array(4000));
     return senders.length > 0;
-  }, 'a report');
+  });
 
   t.equal(senders[0], SERVER_2);
 });

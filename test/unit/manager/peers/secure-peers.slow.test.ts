@@ -10,7 +10,8 @@ import type { CertificateAuthority } from '../../../../src/model/access/credenti
 import { systemRandom } from '../../../../src/shared/random.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t, { type Test } from '../../../exact-tap.js';
-import { freePort, memoryLogger, until } from '../process-helpers.js';
+import { waitUntil } from '../../../support/wait.js';
+import { freePort, memoryLogger } from '../process-helpers.js';
 import { tcpWorld } from './tcp-world.js';
 import { transportContract } from './transport-contract.js';
 
@@ -107,9 +108,9 @@ async function tryConnect(
 
 t.test('a manager with its own certificate is accepted', async (t) => {
   const { received, logs } = await tryConnect(t, getKeys(2));
-  await until(
-    () => received.length > 0,
+  await waitUntil(
     () => `the message; ${logs()}`,
+    () => received.length > 0,
   );
 });
 
@@ -126,14 +127,14 @@ t.test('dropping a CA ends the open connections that relied on it', async (t) =>
   const thief = getKeys(2);
   thief.tls.ca.push(next.certificate);
   const { received, logs } = await tryConnect(t, thief, keys);
-  await until(() => received.length > 0, 'a message');
+  await waitUntil('a message', () => received.length > 0);
 
   // From now on, server 1 trusts only the new CA.
   keys.tls = getKeys(1, { by: next }).tls;
   for (const listener of listeners) listener();
   received.length = 0;
 
-  await until(() => /peer port was rejected \(certificateUntrusted/.test(logs()), logs);
+  await waitUntil(logs, () => /peer port was rejected \(certificateUntrusted/.test(logs()));
   t.same(received, []);
 });
 
@@ -158,9 +159,9 @@ for (const [what, keys, code] of [
 ] as const)
   t.test(`${what}: refused, and the log says so`, async (t) => {
     const { received, logs } = await tryConnect(t, keys);
-    await until(
-      () => code.test(logs()),
+    await waitUntil(
       () => `${code}; ${logs().slice(0, 2000)}`,
+      () => code.test(logs()),
     );
     t.same(received, []);
   });
@@ -186,5 +187,5 @@ t.test('a connection that never begins its TLS handshake is closed', async (t) =
     socket.destroy();
     return transport.close();
   });
-  await t.resolves(until(() => socket.closed, 'the manager has closed the connection'));
+  await t.resolves(waitUntil('the manager has closed the connection', () => socket.closed));
 });

@@ -5,7 +5,8 @@ import { createTcpTransport, type TcpTransport } from '../../../../src/manager/p
 import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
-import { freePort, until } from '../process-helpers.js';
+import { waitUntil } from '../../../support/wait.js';
+import { freePort } from '../process-helpers.js';
 import type { TransportWorld } from './transport-contract.js';
 
 /** Real sockets on loopback, with TLS if `getKeys` returns keys. */
@@ -37,7 +38,7 @@ export async function tcpWorld(
       open.push({ id, transport });
       return transport;
     },
-    until: (condition, what) => until(condition, what),
+    until: (condition, what) => waitUntil(what, condition),
     idle: () => delay(50),
     async close() {
       for (const { transport } of open) await transport.close();

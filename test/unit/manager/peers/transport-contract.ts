@@ -28,7 +28,7 @@ export interface TransportWorld {
    * Resolves when the condition holds, advancing time if it is virtual. Throws with `what` after
    * some seconds.
    */
-  until(status: () => boolean, what: string): Promise<void>;
+  until(status: () => boolean, what: string): Promise<unknown>;
   /** Lets some time pass in which nothing should happen. */
   idle(): Promise<void>;
   close(): Promise<void>;

@@ -16,8 +16,9 @@ import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
 import { createDialer } from '../../../../src/worker/connection/websocket.js';
 import { StorageError } from '../../../../storage/storage.js';
 import t from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { CALL_MS, EMPTY_INPUT, InProcessCluster, tasks } from '../in-process.js';
-import { freePort, memoryLogger, until } from '../process-helpers.js';
+import { freePort, memoryLogger } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -55,40 +56,40 @@ t.test(
       await cluster.submit(await cluster.leads(), tasks(`away${round}`, 200, 'x'.repeat(200)));
     const firstIndex = (id: number | null): number =>
       id === null ? 0 : cluster.at(id).replica.status().firstIndex;
-    await until(
-      () => firstIndex(cluster.leader) > lastIndex + 1,
+    await waitUntil(
       'the log is compacted beyond what the absent one has',
+      () => firstIndex(cluster.leader) > lastIndex + 1,
     );
 
     const back = await cluster.start(follower);
-    await until(() => back.replica.state.tasks.size === 1003, 'it has caught up');
+    await waitUntil('it has caught up', () => back.replica.state.tasks.size === 1003);
     t.ok(back.replica.stats.snapshots.installed > 0, 'it caught up by a snapshot');
 
     // The leader stops, and the other two continue.
     const old = await cluster.leads();
     await cluster.stop(old);
-    await until(() => cluster.leader !== null && cluster.leader !== old, 'another one leads');
+    await waitUntil('another one leads', () => cluster.leader !== null && cluster.leader !== old);
     await cluster.submit(await cluster.leads(), tasks('after', 2));
     const last = await cluster.leads();
-    await until(() => cluster.at(last).replica.state.tasks.size === 1005, 'nothing was lost');
+    await waitUntil('nothing was lost', () => cluster.at(last).replica.state.tasks.size === 1005);
 
     let text = '';
     const hasOnePeer = async (): Promise<boolean> => {
       text = await (await fetch(`${cluster.at(last).apiAddress}/metrics`)).text();
       return /quorate_peers_connected 1\n/.test(text);
     };
-    await until(hasOnePeer, () => `one peer linked: ${text}`);
+    await waitUntil(() => `one peer linked: ${text}`, hasOnePeer);
     t.match(text, /quorate_peer_messages_total\{direction="received"\} [1-9]/);
 
     // A second manager stops, which leaves no quorum.
     await cluster.stop([...cluster.running.keys()].find((id) => id !== last) as number);
-    await until(
-      async () => (await fetch(`${cluster.at(last).apiAddress}/readyz`)).status === 503,
+    await waitUntil(
       'alone it is not ready, and says so',
+      async () => (await fetch(`${cluster.at(last).apiAddress}/readyz`)).status === 503,
     );
     t.equal((await fetch(`${cluster.at(last).apiAddress}/healthz`)).status, 200);
 
-    await until(() => !cluster.at(last).replica.isLeader, 'alone it steps down');
+    await waitUntil('alone it steps down', () => !cluster.at(last).replica.isLeader);
     const refused = await cluster.call.call(
       cluster.at(last).apiAddress,
       'submitTasks',
@@ -136,9 +137,9 @@ t.test(
       await transport.close();
       await rm(directory, { recursive: true, force: true });
     });
-    await until(
-      async () => (await sendRequest(0)).kind === 'ok' && (await sendRequest(1)).kind === 'ok',
+    await waitUntil(
       'two of them to wait',
+      async () => (await sendRequest(0)).kind === 'ok' && (await sendRequest(1)).kind === 'ok',
     );
 
     // A worker asks m0 for the cluster `older`, and a client asks m1.
@@ -165,12 +166,12 @@ t.test(
     managers.push(start(2));
     for (const index of [0, 1]) {
       let reply = '';
-      await until(
+      await waitUntil(
+        () => `m${index} to say why it waits: ${reply}`,
         async () => {
           reply = JSON.stringify(await sendRequest(index));
           return /asked this manager for|must first record|"clusterId":"/.test(reply);
         },
-        () => `m${index} to say why it waits: ${reply}`,
       );
       t.match(
         reply,
@@ -203,8 +204,8 @@ t.test(
         managers.every(({ role }) => role === 'follower' || role === 'leader')
       );
     };
-    await until(allVote, 'it has caught up and votes, and the old server is out');
-    await until(() => fresh.replica.state.tasks.size === 3, 'it holds everything');
+    await waitUntil('it has caught up and votes, and the old server is out', allVote);
+    await waitUntil('it holds everything', () => fresh.replica.state.tasks.size === 3);
 
     // The old disk returns in place of the new one.
     const logger = memoryLogger();
@@ -218,9 +219,9 @@ t.test(
     await back.stop();
     await cluster.start(follower);
     await cluster.submit(await cluster.leads(), tasks('b', 3));
-    await until(
-      () => cluster.at(follower).replica.state.tasks.size === 6,
+    await waitUntil(
       'its successor continues',
+      () => cluster.at(follower).replica.state.tasks.size === 6,
     );
     await cluster.close();
   },
@@ -261,12 +262,10 @@ t.test('managers find each other after one, or all three, have changed address',
   });
 
   const address = `http://127.0.0.1:${api}`;
-  await until(
-    () =>
-      cluster
-        .at(cluster.leader ?? follower)
-        .replica.members.managers.some((entry) => entry.api === address),
-    'the address book has its new address',
+  await waitUntil('the address book has its new address', () =>
+    cluster
+      .at(cluster.leader ?? follower)
+      .replica.members.managers.some((entry) => entry.api === address),
   );
 
   // Now all three move at once, and only --initial-cluster has the new addresses.
@@ -288,7 +287,7 @@ t.test('managers find each other after one, or all three, have changed address',
         .at(1)
         .replica.members.managers.some((entry) => entry.api === `http://127.0.0.1:${port.api}`),
     );
-  await until(areAllKnown, 'the address book has all the new addresses');
+  await waitUntil('the address book has all the new addresses', areAllKnown);
   await cluster.close();
 });
 
@@ -318,7 +317,7 @@ t.test(
     await manager.stop();
 
     await cluster.start(1);
-    await until(() => cluster.leader === 1, 'started again, on a disk that works');
+    await waitUntil('started again, on a disk that works', () => cluster.leader === 1);
     t.ok(cluster.at(1).replica.state.tasks.has('safe-0' as never), 'acknowledged tasks survive');
     await cluster.close();
   },
@@ -336,9 +335,9 @@ t.test('a manager that was stopped leaves nothing behind', async (t) => {
   await cluster.submit(cluster.follower, tasks('a', 5));
   await cluster.close();
 
-  await until(
-    () => listResources().length <= before.length,
+  await waitUntil(
     `no sockets and timers beyond ${before.join(', ')}`,
+    () => listResources().length <= before.length,
   );
   t.pass();
 });

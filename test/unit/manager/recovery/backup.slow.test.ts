@@ -20,8 +20,9 @@ import type { Replica } from '../../../../src/manager/replica/replica.js';
 import { ChunkReader } from '../../../../storage/snapshots.js';
 import t, { type Test } from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
+import { waitUntil } from '../../../support/wait.js';
 import { InProcessCluster, tasks } from '../in-process.js';
-import { memoryLogger, until } from '../process-helpers.js';
+import { memoryLogger } from '../process-helpers.js';
 
 const HEADER: BackupHeader = {
   format: BACKUP_FORMAT,
@@ -167,7 +168,7 @@ t.test(
     const abandoned = await createTestBackup('abandoned');
     await abandoned.next();
     await abandoned.return?.();
-    await until(() => closed.length === 2, 'both are closed');
+    await waitUntil('both are closed', () => closed.length === 2);
     t.same(closed.splice(0), ['abandoned: chunks', 'abandoned']);
 
     // Readers that take nothing, or too little, lose their snapshots after one period.
@@ -277,7 +278,7 @@ t.test(
         await clock.advance(10_000);
         return first.stats.succeeded === created;
       };
-      await until(advanceAndCheck, `backup ${created}`);
+      await waitUntil(`backup ${created}`, advanceAndCheck);
       names.push((await readdir(directory)).sort().at(-1) as string);
       times.push(first.stats.newestAt as number);
     }
@@ -287,7 +288,7 @@ t.test(
         (times[index] as number) - (times[index - 1] as number) >= plan.everyMs,
         'no backup is early',
       );
-    await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
+    await waitUntil('the oldest goes', async () => (await readdir(directory)).length === 2);
     t.same((await readdir(directory)).sort(), names.slice(1));
     // A name has the cluster's id and the date, which for a ManualClock begins on this day.
     t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
@@ -295,29 +296,29 @@ t.test(
     await first.stop();
 
     const second = start();
-    await until(() => second.stats.newestAt !== null, 'it has seen them');
+    await waitUntil('it has seen them', () => second.stats.newestAt !== null);
     t.equal(second.stats.succeeded, 0, "a new leader continues the previous leader's schedule");
 
     // The next backup fails, and is tried again.
     fails = true;
     // Advance in steps, because the next check is scheduled only after disk I/O.
-    await until(async () => {
+    await waitUntil('a failure', async () => {
       await clock.advance(60_000);
       return second.stats.failed > 0;
-    }, 'a failure');
+    });
     t.match(logger.lines.at(-1), { level: 'error', message: /no majority/ });
 
     fails = false;
-    await until(async () => {
+    await waitUntil('it is tried again', async () => {
       await clock.advance(60_000);
       return second.stats.succeeded === 1;
-    }, 'it is tried again');
+    });
     await second.stop();
 
     // The clock is set back by a year, so the existing backups seem to come from the future.
     clock.wallOffsetMs -= 365 * 86_400_000;
     const third = start();
-    await until(() => third.stats.succeeded === 1, 'a backup after the clock was set back');
+    await waitUntil('a backup after the clock was set back', () => third.stats.succeeded === 1);
     await third.stop();
     t.match(
       (await readdir(directory)).sort()[0],

@@ -8,8 +8,8 @@ import { Recovery } from '../../../../src/manager/bootstrap/recover.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { systemRandom } from '../../../../src/shared/random.js';
 import type { Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { EMPTY_INPUT, InProcessCluster, startManager, tasks } from '../in-process.js';
-import { until } from '../process-helpers.js';
 
 const START_ORDERS = [
   [1, 2, 3],
@@ -28,9 +28,9 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
 
     const cluster = await InProcessCluster.open(t, 3);
     await cluster.submit(await cluster.leads(), tasks('kept', 20));
-    await until(
-      () => cluster.at(survivor).replica.state.tasks.size === 20,
+    await waitUntil(
       `${label}: the survivor holds everything`,
+      () => cluster.at(survivor).replica.state.tasks.size === 20,
     );
 
     const clusterId = cluster.at(1).config.clusterId;
@@ -60,7 +60,10 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
           response.response.waitsFor?.includes(clusterId) === true
         );
       };
-      await until(isWaiting, () => `${label}: m${id} to wait for cluster ${clusterId}: ${reply}`);
+      await waitUntil(
+        () => `${label}: m${id} to wait for cluster ${clusterId}: ${reply}`,
+        isWaiting,
+      );
     }
     t.equal(cluster.leader, null, `${label}: there is no leader, and no cluster is founded`);
 
@@ -76,9 +79,8 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
 
     await cluster.start(survivor);
     await Promise.all(emptyManagers);
-    await until(
-      () => [1, 2, 3].every((id) => cluster.at(id).replica.state.tasks.size === 20),
-      `${label}: all three hold what the survivor had`,
+    await waitUntil(`${label}: all three hold what the survivor had`, () =>
+      [1, 2, 3].every((id) => cluster.at(id).replica.state.tasks.size === 20),
     );
     await cluster.submit(await cluster.leads(), tasks('new', 1));
 

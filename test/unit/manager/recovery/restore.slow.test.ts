@@ -24,8 +24,8 @@ import { systemRandom } from '../../../../src/shared/random.js';
 import { Worker } from '../../../../src/worker/worker.js';
 import { readIdentity } from '../../../../storage/read-identity.js';
 import t, { type Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { InProcessCluster } from '../in-process.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -101,10 +101,10 @@ t.test(
     const fixture = await open(t);
     const { folder, client, recoveryKey } = fixture;
     const old = await fixture.start(join(folder, 'm1'));
-    await until(
+    await waitUntil(
+      'the recovery key and the CA are in the state',
       () =>
         old.replica.state.access.recoveryKey !== null && old.replica.state.access.cas.length === 1,
-      'the recovery key and the CA are in the state',
     );
 
     // The tasks are named after their state in the backup. `running` holds the only slot until it
@@ -143,7 +143,7 @@ t.test(
         maxAttempts: 3,
         backoff: { delay: 0 },
       });
-    await until(() => started.includes('running'), 'a task runs');
+    await waitUntil('a task runs', () => started.includes('running'));
 
     const backup = await createTestBackup(fixture);
     t.match(backup.header, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
@@ -181,11 +181,11 @@ t.test(
       `${restored.replica.members.book.timeline.number}.${restored.replica.members.book.timeline.nonce}`,
       timeline,
     );
-    await until(
-      () => restored.replica.state.nodes.get('n1' as never)?.state === 'ready',
+    await waitUntil(
       'the worker is back, with the certificate that it has',
+      () => restored.replica.state.nodes.get('n1' as never)?.state === 'ready',
     );
-    await until(() => ended.includes('running'), 'the worker has stopped its old attempt');
+    await waitUntil('the worker has stopped its old attempt', () => ended.includes('running'));
     t.equal(worker.nodeId, 'n1');
 
     t.equal((await client.getTask('done')).state, 'succeeded', 'earlier tasks are restored');
@@ -213,9 +213,9 @@ t.test(
       (await client.getTask('waiting')).result?.value === 'waiting'.repeat(10_000),
       'a large input is restored',
     );
-    await until(
-      async () => (await client.managers.list())[0]?.api === fixture.address,
+    await waitUntil(
       'it has announced its new address',
+      async () => (await client.managers.list())[0]?.api === fixture.address,
     );
   },
 );
@@ -226,7 +226,7 @@ t.test(
     const fixture = await open(t);
     const { folder } = fixture;
     const old = await fixture.start(join(folder, 'm1'));
-    await until(() => old.replica.state.access.cas.length === 1, 'the authority');
+    await waitUntil('the authority', () => old.replica.state.access.cas.length === 1);
     await fixture.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
     const backup = await createTestBackup(fixture);
     await old.stop();
@@ -262,7 +262,7 @@ t.test(
     );
 
     const restored = await fixture.start(directory);
-    await until(() => restored.replica.state.access.cas.length === 1, 'the new authority');
+    await waitUntil('the new authority', () => restored.replica.state.access.cas.length === 1);
     t.not(
       restored.replica.state.access.cas[0]?.certificate,
       readKeyring(join(folder, 'm1'))?.cas[0]?.certificate,

@@ -28,8 +28,8 @@ import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
 import { Worker } from '../../../../src/worker/index.js';
 import t, { type Test } from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';
+import { waitUntil } from '../../../support/wait.js';
 import { InProcessCluster, startTlsCluster } from '../in-process.js';
-import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -94,7 +94,7 @@ async function askAll(
 ): Promise<string> {
   const codes = new Set<string>();
   for (const { apiAddress } of managers)
-    await until(async () => {
+    await waitUntil(`a response to ${route}`, async () => {
       const result = await transport.call(
         apiAddress,
         route,
@@ -109,7 +109,7 @@ async function askAll(
 
       codes.add(result.kind === 'ok' ? 'ok' : result.problem.code);
       return true;
-    }, `a response to ${route}`);
+    });
   return [...codes].sort().join();
 }
 
@@ -145,11 +145,11 @@ const workerKeys = (folder: string): Keys =>
 async function requesterOf({ certificate }: Keys): Promise<string | null> {
   const { serialNumber } = new X509Certificate(certificate);
   let requester: string | null = null;
-  await until(async () => {
+  await waitUntil('an audit entry', async () => {
     for await (const { id, actor } of admin.listAuditEvents({ action: 'issueCertificate' }))
       if (id.endsWith(serialNumber)) requester = actor;
     return requester !== null;
-  }, 'an audit entry');
+  });
   return requester;
 }
 
@@ -219,9 +219,8 @@ t.test(
 
 t.test('only current members can forward calls and renew their certificates', async (t) => {
   const m4 = await joinManager();
-  await until(
-    () => managers.every(({ replica }) => replica.members.managers.length === 4),
-    'everybody to know m4',
+  await waitUntil('everybody to know m4', () =>
+    managers.every(({ replica }) => replica.members.managers.length === 4),
   );
   const removed = withKeys(getKeys('m4'));
   t.equal(await askAll(removed, 'whoAmI'), ONLY_DIRECTLY);
@@ -236,9 +235,8 @@ t.test('only current members can forward calls and renew their certificates', as
   for (const { replica } of managers) replica.members.learn(forged);
   await admin.managers.delete('m4');
   await m4.stop();
-  await until(
-    () => managers.every(({ replica }) => replica.members.managers.length === 3),
-    'the removal',
+  await waitUntil('the removal', () =>
+    managers.every(({ replica }) => replica.members.managers.length === 3),
   );
   for (const { replica } of managers) replica.members.learn(forged);
 
@@ -349,9 +347,8 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
 
   const before = workerKeys('replacement');
   await admin.nodes.delete('n');
-  await until(
-    async () => (await admin.nodes.list()).some(({ id }) => id === 'n'),
-    'the worker to join again with its token',
+  await waitUntil('the worker to join again with its token', async () =>
+    (await admin.nodes.list()).some(({ id }) => id === 'n'),
   );
   t.equal(
     await askAll(withKeys(before), 'whoAmI'),
@@ -465,9 +462,9 @@ t.test(
     await ring.start();
 
     aheadMs = 0;
-    await until(
-      () => Date.parse(new X509Certificate(ring.tls.cert).validFrom) < Date.now(),
+    await waitUntil(
       'a valid certificate',
+      () => Date.parse(new X509Certificate(ring.tls.cert).validFrom) < Date.now(),
     );
     t.equal(
       readKeyring(options.directory)?.unaudited?.length,
@@ -486,16 +483,14 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
 
   const { certificates } = await admin.ca.rotate();
   const { publicKey } = new X509Certificate(certificates.at(-1) as string);
-  await until(
-    () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
-    'new certificates',
+  await waitUntil('new certificates', () =>
+    names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
   );
   t.same(await requesters(), ['manager m1', 'manager m2', 'manager m3']);
 
   await admin.ca.prune({ force: true });
-  await until(
-    () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
-    'the old CA to be dropped',
+  await waitUntil('the old CA to be dropped', () =>
+    names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
   );
   t.equal(await askAll(old, 'whoAmI'), 'certificateUntrusted');
   t.equal(
@@ -554,6 +549,6 @@ t.test('the first token is committed together with the CA that it names', async 
   const cluster = await InProcessCluster.create(t, 1, { tls: true });
   await cluster.init();
   const { replica } = await cluster.start(1);
-  await until(() => replica.state.access.tokens.size > 0, 'the first token');
+  await waitUntil('the first token', () => replica.state.access.tokens.size > 0);
   t.equal(replica.state.access.cas.length, 1);
 });

@@ -8,8 +8,8 @@ import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import { routes } from '../../../../src/protocol/routes.js';
 import t, { type Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { serve } from '../http-helpers.js';
-import { until } from '../process-helpers.js';
 
 /** A server that accepts any token, and a function that connects to it. */
 async function serveWithTokens(t: Test, maxConnections: number) {
@@ -56,13 +56,13 @@ t.test(
     for (let index = 0; index < 10; index += 1) {
       strangers.push(await openSocket());
       // The friend, and `index + 1` strangers.
-      await until(
-        () => server.stats.connections() + server.stats.connectionsDropped === index + 2,
+      await waitUntil(
         'the server has seen the connection',
+        () => server.stats.connections() + server.stats.connectionsDropped === index + 2,
       );
     }
 
-    await until(() => strangers.filter(({ closed }) => !closed).length === 3, 'three are left');
+    await waitUntil('three are left', () => strangers.filter(({ closed }) => !closed).length === 3);
     t.same(
       strangers.map(({ closed }) => closed),
       [...Array(7).fill(true), false, false, false],
@@ -89,7 +89,7 @@ t.test('the body of an unauthorized request is not read', async (t) => {
       /^HTTP\/1\.1 401 .*connection: close.*tokenMissing/is,
       framing,
     );
-    await until(() => socket.closed || socket.readableEnded, 'the connection is closed');
+    await waitUntil('the connection is closed', () => socket.closed || socket.readableEnded);
   }
 
   const socket = await openSocket();
@@ -132,7 +132,7 @@ t.test('no request without a token waits for its body, or holds memory for it', 
       socket.write(
         `${line} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n${framing}\r\n\r\n`,
       );
-      await until(() => socket.closed, `the end of ${line} with ${framing}`);
+      await waitUntil(`the end of ${line} with ${framing}`, () => socket.closed);
       t.match(text, new RegExp(`^HTTP/1.1 ${status} .*connection: close`, 'is'), line);
     }
 

@@ -38,9 +38,10 @@ import type {
 import { type Clock, systemClock } from '../../../../src/shared/clock.js';
 import { systemRandom } from '../../../../src/shared/random.js';
 import t, { type Test } from '../../../exact-tap.js';
+import { waitUntil } from '../../../support/wait.js';
 import { sendRequest } from '../http-helpers.js';
 import { EMPTY_INPUT, InProcessCluster, startManager } from '../in-process.js';
-import { memoryLogger, until } from '../process-helpers.js';
+import { memoryLogger } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -82,11 +83,11 @@ async function open(
   const cluster = await InProcessCluster.create(t, 1, { tls: true });
   const { clusterId, adminToken: admin } = await cluster.init();
   const manager = await cluster.start(1, overrides, openOptions);
-  await until(
+  await waitUntil(
+    'the first token and the authority',
     () =>
       manager.replica.state.access.tokens.size === 1 &&
       manager.replica.state.access.cas.length === 1,
-    'the first token and the authority',
   );
 
   const ca = readKeyring(cluster.directoryOf(1))?.cas.at(-1) as CertificateAuthority;
@@ -398,9 +399,8 @@ t.test('the CA is rotated without interruption, and the old one is dropped', asy
     access.cas.map(({ certificate }) => certificate),
     [second.certificate],
   );
-  await until(
-    async () => /^certificateUntrusted/.test(await ask(kept, 'registerNode', registration('n3'))),
-    'an open connection with the old certificate to be rejected',
+  await waitUntil('an open connection with the old certificate to be rejected', async () =>
+    /^certificateUntrusted/.test(await ask(kept, 'registerNode', registration('n3'))),
   );
   t.not(second.certificate, ca.certificate);
 });
@@ -550,20 +550,21 @@ t.test(
     t.equal(await getServedName(), 'manager first');
 
     writeFileSync(files.tlsCert, issueFor('second'));
-    await until(async () => (await getServedName()) === 'manager second', 'the second is shown');
+    await waitUntil(
+      'the second is shown',
+      async () => (await getServedName()) === 'manager second',
+    );
 
     writeFileSync(files.tlsCert, 'half of a certif');
-    await until(
-      () =>
-        logger.lines.some(
-          ({ level, message }) => level === 'warn' && /the old one stays/.test(message),
-        ),
-      'the warning',
+    await waitUntil('the warning', () =>
+      logger.lines.some(
+        ({ level, message }) => level === 'warn' && /the old one stays/.test(message),
+      ),
     );
     t.equal(await getServedName(), 'manager second');
 
     writeFileSync(files.tlsCert, issueFor('third'));
-    await until(async () => (await getServedName()) === 'manager third', 'the third is shown');
+    await waitUntil('the third is shown', async () => (await getServedName()) === 'manager third');
 
     t.equal(
       await getServedName(CLUSTER_NAME),

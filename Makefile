@@ -16,7 +16,7 @@ FAULTS_MS ?=
 JOBS ?=
 # tap's default limit of 30 s per file is too short for slow machines. With source maps, a failing
 # test names the line of its TypeScript source.
-RUN_TESTS := TAP_TIMEOUT=400 node --enable-source-maps --test --test-reporter=./dist/test/reporter.js
+RUN_TESTS := TAP_TIMEOUT=400 node --enable-source-maps --test --test-reporter=./dist/test/runner/reporter.js
 
 .PHONY: $(shell grep -oE '^[a-z0-9-]+:' Makefile | tr -d ':')
 
@@ -31,14 +31,14 @@ $(NODE_MODULES): package-lock.json
 	@touch $@
 
 $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD) $(DASHBOARD_CHECKED)
-	@# The compiler's cache is valid only with the files that test/tap/compile.js has overwritten.
+	@# The compiler's cache is valid only with the files that test/runner/tap/compile.js has overwritten.
 	@rm -f dist/.transpiled
 	@if [ -d dist/.tsc-output ]; then cp -R dist/.tsc-output/. dist && rm -r dist/.tsc-output; fi
 	@find dist -name '*.js' -not -path 'dist/src/dashboard/*' 2>/dev/null | while read -r js; do src=$${js#dist/}; [ -e "$${src%.js}.ts" ] || rm -f "$$js" "$$js.map" "$${js%.js}.d.ts"; done
 	@# One checker and rarer garbage collection halve the CPU time of the compiler.
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
 	@npm run --silent bundle
-	@node dist/test/groups.js
+	@node dist/test/runner/groups.js
 	@touch $@ $(RUNNABLE)
 
 # Enough of dist to run Quorate and the demo, without waiting for the type checker. This overwrites
@@ -71,17 +71,17 @@ chat: $(RUNNABLE) ## install and start the chat of examples/ai-agent, in .out/ch
 	cd .out/chat && npm start
 
 test: build ## run the quick tests (FILES='dist/test/unit/raft/*.test.js' selects files)
-	@$(if $(FILES),$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(FILES),TAP_TIMEOUT=400 node --enable-source-maps dist/test/run-groups.js dist/groups/*.test.js)
+	@$(if $(FILES),$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(FILES),TAP_TIMEOUT=400 node --enable-source-maps dist/test/runner/run-groups.js dist/groups/*.test.js)
 
-test-file: $(NODE_MODULES) ## run FILE=test/unit/cluster/retry.test.ts on the sources as they are, without checking types
-	$(if $(FILE),,@echo 'error: name a test, as in FILE=test/unit/cluster/retry.test.ts' >&2; exit 2)
-	@node test/tap/compile.js
+test-file: $(NODE_MODULES) ## run FILE=test/unit/cluster/commands/tasks/retry.test.ts on the sources as they are, without checking types
+	$(if $(FILE),,@echo 'error: name a test, as in FILE=test/unit/cluster/commands/tasks/retry.test.ts' >&2; exit 2)
+	@node test/runner/tap/compile.js
 	@$(RUN_TESTS) $(patsubst %.ts,dist/%.js,$(FILE))
 
 docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js
 	@# This test reads the pages that the line above has written.
-	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/stable-names.test.js
+	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/lint/stable-names.test.js
 
 coverage: build ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
 	npx --no-install c8 --all --src raft --src system --src storage --src src --exclude-after-remap --merge-async \
@@ -89,20 +89,20 @@ coverage: build ## run the quick tests under c8, and write .out/coverage/index.h
 		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
 check: build ## run the longer checks (TIER=ci, gate or rotation; SINCE=revision or ONLY='name name' selects parts; MEMBER=name narrows a part; LIST=1 lists them)
-	@node dist/test/checks/main.js $(ONLY) $(if $(TIER),--tier $(TIER)) $(if $(SINCE),--since '$(SINCE)') \
+	@node dist/test/runner/checks/main.js $(ONLY) $(if $(TIER),--tier $(TIER)) $(if $(SINCE),--since '$(SINCE)') \
 		$(if $(CANDIDATE),--candidate '$(CANDIDATE)') $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SHARD),--shard $(SHARD)) \
 		$(if $(NODE_RELEASE),--node $(NODE_RELEASE)) $(if $(FULL),--full) $(if $(AGAIN),--again) $(if $(LIST),--list) $(if $(SAVE),--save)
 
 verify: build ## compile, lint, and check imports, cycles, pure folders and links; changes no source
 	npx --no-install biome ci --error-on-warnings
 	for file in $(PERL_SOURCES); do perl -c $$file || exit; done
-	$(RUN_TESTS) dist/test/structure.test.js dist/test/clocks.slow.test.js dist/test/links.test.js
+	$(RUN_TESTS) dist/test/lint/structure.test.js dist/test/lint/clocks.slow.test.js dist/test/lint/links.test.js
 
 fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 	npx --no-install biome check --write
 
 sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2)
-	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS))
+	node dist/test/simulation/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS))
 
 site/node_modules/.package-lock.json: site/package-lock.json
 	cd site && npm ci --no-audit --no-fund --loglevel=error
@@ -112,7 +112,7 @@ site: site/node_modules/.package-lock.json ## build the documentation as a site 
 	cd site && node prepare.js && npx --no-install vitepress build
 
 screenshots: build ## take the screenshots in docs/images from two clusters, after they have run for MINUTES=15
-	MINUTES=$(MINUTES) node dist/test/browser/screenshots.js
+	MINUTES=$(MINUTES) node dist/test/e2e/browser/screenshots.js
 
 BENCHES := $(sort scheduler $(basename $(notdir $(wildcard bench/*.ts))))
 BENCH_PEERS := bench/peers/node_modules/.package-lock.json
@@ -135,9 +135,9 @@ pack: $(NODE_MODULES) ## compile from scratch, write quorate-cluster-VERSION.tgz
 	@grep -qxF "## $$(node -p 'require("./package.json").version')" CHANGELOG.md || { echo 'error: CHANGELOG.md has no section for the version in package.json' >&2; exit 2; }
 	rm -rf dist
 	npm pack --loglevel notice
-	node dist/test/install/main.js
+	node dist/test/e2e/package/main.js
 	@echo '=== The checks of this release, as the record has them:'
-	@node dist/test/checks/main.js --report
+	@node dist/test/runner/checks/main.js --report
 
 clean: ## remove the build output
 	rm -rf dist .out

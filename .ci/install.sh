@@ -3,7 +3,7 @@
 # needs Debian 12, root and micromamba.
 #
 # Each tool is also listed in REQUIRED_TOOLS. A test that would be skipped for lack of a listed tool
-# fails instead, so a broken installation cannot make a run look green (test/required-tools.ts).
+# fails instead, so a broken installation cannot make a run look green (test/runner/required-tools.ts).
 
 export REQUIRED_TOOLS=''
 

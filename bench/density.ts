@@ -133,7 +133,7 @@ async function compare(): Promise<void> {
 
 /** The CPU time of each virtual second at rest. It includes the harness, which plays the workers. */
 async function measureVirtual(build: string, services: number): Promise<number> {
-  const helpers: typeof import('../test/unit/services/helpers.js') = await import(
+  const helpers: typeof import('../test/support/services/service-cluster.js') = await import(
     pathToFileURL(join(build, 'dist/test/unit/services/helpers.js')).href
   );
   const cluster = await helpers.ServiceCluster.open(['a', 'b', 'c'], services);

@@ -1,6 +1,6 @@
 /**
- * Prints what users see in the scenarios of ordinary use (test/scenarios), beside another build.
- * Time is virtual, so the machine's speed does not matter.
+ * Prints what users see in the scenarios of ordinary use (test/integration/scenarios), beside
+ * another build. Time is virtual, so the machine's speed does not matter.
  *
  *   node dist/bench/scenarios.js [--base CLONE] [--only PART_OF_A_NAME] [--loads]
  */
@@ -12,7 +12,7 @@ import {
   listUnderLoad,
   loadScenarios,
   playScenario,
-} from '../test/scenarios/scenario.js';
+} from '../test/integration/scenarios/scenario.js';
 import { packageRoot } from '../test/support/package-root.js';
 import { printTable } from '../test/support/report.js';
 

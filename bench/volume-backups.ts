@@ -14,7 +14,7 @@ import { createBackupName } from '../src/backups/layout.js';
 import { openStore } from '../src/backups/store.js';
 import { uploadData } from '../src/backups/upload.js';
 import { createRecoveryKey } from '../src/manager/keys/recovery-key.js';
-import { startStore } from '../test/backups/stores.js';
+import { startStore } from '../test/support/backups/stores.js';
 import { LocalCluster } from '../test/support/local-cluster.js';
 import { remove, temporary, waitFor } from '../test/support/processes.js';
 import { printTable, ratios, series, spread, writeResult } from '../test/support/report.js';

@@ -89,7 +89,7 @@ export class Raft {
   /** Throws a RangeError for invalid options, or incomplete or inconsistent recovered state. */
   constructor(init: RaftInit, options: RaftOptions);
   constructor(init: RaftInit | RaftState, options: RaftOptions) {
-    // The model checker copies a core by its state (test/model/clone.ts).
+    // The model checker copies a core by its state (test/simulation/model-check/clone.ts).
     const isCopy = (init as RaftState | undefined)?.writes !== undefined;
     this.#state = isCopy ? (init as RaftState) : createState(init as RaftInit, { ...options });
   }
@@ -119,8 +119,8 @@ export class Raft {
   }
 
   /**
-   * The internal state, for the model checker (test/model). Read it only between calls, and never
-   * change it.
+   * The internal state, for the model checker (test/simulation/model-check). Read it only between
+   * calls, and never change it.
    */
   get state(): RaftState {
     return this.#state;

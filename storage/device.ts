@@ -5,7 +5,7 @@ import type { KeyRange } from './storage.js';
  * it records how far the store has got, so that lost batches can be noticed (position.ts). That
  * record goes into one of two synced *slots*, or into an unsynced *note*. There are two
  * implementations: LevelDB with a position file (level-storage.ts), and the simulator's disk
- * (test/sim/disk.ts).
+ * (test/support/simulated/disk.ts).
  */
 export interface Device {
   /**

@@ -1,7 +1,7 @@
-import { ALL_PAGES, type ListParts } from './checks/part.js';
+import { ALL_PAGES, type ListParts } from './runner/checks/part.js';
 
 const RUN_INTEGRATION =
-  'node --enable-source-maps dist/test/run-groups.js dist/integration-groups/*.js';
+  'node --enable-source-maps dist/test/runner/run-groups.js dist/integration-groups/*.js';
 
 export const listParts: ListParts = () => [
   {
@@ -44,7 +44,7 @@ export const listParts: ListParts = () => [
         command: [
           'bash',
           '-c',
-          'diff <(npx --no-install tap list | sort) <(ls dist/groups/*.test.js | sort) && npx --no-install tap test/install/lock.test.ts dist/test/exact-tap.test.js',
+          'diff <(npx --no-install tap list | sort) <(ls dist/groups/*.test.js | sort) && npx --no-install tap test/unit/package/lock.test.ts dist/test/support/exact-tap.test.js',
         ],
       },
     ],
@@ -57,7 +57,7 @@ export const listParts: ListParts = () => [
     command: [
       'sh',
       '-c',
-      'node --enable-source-maps dist/test/run-groups.js dist/slow-groups/*.js',
+      'node --enable-source-maps dist/test/runner/run-groups.js dist/slow-groups/*.js',
     ],
     env: { TAP_TIMEOUT: '400' },
   },

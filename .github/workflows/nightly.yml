@@ -52,4 +52,4 @@ jobs:
           include-hidden-files: true
           path: |
             .out/checks.jsonl
-            test/checks/found-seeds.json
+            test/runner/checks/found-seeds.json

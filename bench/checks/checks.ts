@@ -1,4 +1,4 @@
-import { type ListParts, runProgram, runTests } from '../../test/checks/part.js';
+import { type ListParts, runProgram, runTests } from '../../test/runner/checks/part.js';
 
 // The programs directly in bench/ also measure tables of bench/README.md.
 export const listParts: ListParts = (size) => [

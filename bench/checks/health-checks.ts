@@ -7,10 +7,10 @@
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
+import { IMAGE, PrivateEngine } from '../../test/support/containers/private-engine.js';
 import { cpuMs } from '../../test/support/cpu-time.js';
 import { LocalCluster } from '../../test/support/local-cluster.js';
 import { packageRoot } from '../../test/support/package-root.js';
-import { IMAGE, PrivateEngine } from '../../test/support/private-engine.js';
 import { temporary, waitFor } from '../../test/support/processes.js';
 import { printTable, ratios, series, spread, writeResult } from '../../test/support/report.js';
 import { requireAtLeast, requireAtMost } from '../support/verdict.js';

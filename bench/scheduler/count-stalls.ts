@@ -9,7 +9,11 @@
 import { Heap } from '../../src/cluster/state/util/heap.js';
 import { Leadership } from '../../src/manager/leadership/leadership.js';
 import { StallWatch } from '../../src/manager/leadership/queues/stall-watch.js';
-import { listUnderLoad, loadScenarios, playScenario } from '../../test/scenarios/scenario.js';
+import {
+  listUnderLoad,
+  loadScenarios,
+  playScenario,
+} from '../../test/integration/scenarios/scenario.js';
 import { packageRoot } from '../../test/support/package-root.js';
 import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.js';
 import type { Arrival } from '../../test/support/scheduler/replay.js';

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
 import { tryReadFile } from '../../src/shared/try-read.js';
-import { PrivateEngine } from '../../test/support/private-engine.js';
+import { PrivateEngine } from '../../test/support/containers/private-engine.js';
 import { waitFor } from '../../test/support/processes.js';
 
 const IMAGE = 'busybox-httpd:1';

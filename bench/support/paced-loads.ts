@@ -7,7 +7,7 @@ import type { Command, ReportItem } from '../../src/model/command.js';
 import { nodeId, scheduleId, type TaskId, taskId } from '../../src/model/ids.js';
 import type { HistoryWrite } from '../../src/model/steps/history.js';
 import type { AttemptResult } from '../../src/model/task.js';
-import { BLANK_SPEC, item, register, submit } from '../../test/unit/cluster/helpers.js';
+import { BLANK_SPEC, item, register, submit } from '../../test/support/cluster/replicas.js';
 import type { PacedCluster } from './paced-cluster.js';
 
 export type Load = (cluster: PacedCluster, orders: readonly number[]) => void;

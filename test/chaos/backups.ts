@@ -10,9 +10,9 @@ import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction, systemRandom } from '../../src/shared/random.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { startManager } from '../support/manager/in-process-cluster.js';
 import { seededRandom } from '../support/seeded-random.js';
 import { waitFor } from '../support/wait.js';
-import { startManager } from '../unit/manager/in-process.js';
 
 /**
  * Takes backups from random managers of a busy cluster while leaders are killed. Restores each
@@ -32,7 +32,7 @@ const PAUSE_MS = 10;
 const WAIT_MS = 90_000;
 /** A leader is killed after every Nth backup. */
 const KILL_EVERY = 5;
-const HANDLERS = join(import.meta.dirname, '../e2e/handlers.js');
+const HANDLERS = join(import.meta.dirname, '../support/e2e/handlers.js');
 
 /** The parts of a finished task that must never change. */
 const getOutcome = ({ state, result }: TaskView): string => JSON.stringify({ state, result });

@@ -1,7 +1,7 @@
-import { type ListParts, PRODUCT, runProgram } from '../checks/part.js';
-import { DOCKER } from '../checks/tools.js';
+import { type ListParts, PRODUCT, runProgram } from '../runner/checks/part.js';
+import { DOCKER } from '../runner/checks/tools.js';
 
-const WHOLE_CLUSTER = [...PRODUCT, 'test/chaos', 'test/history', 'test/support'];
+const WHOLE_CLUSTER = [...PRODUCT, 'test/chaos', 'test/support/linearizability', 'test/support'];
 
 export const listParts: ListParts = (size) => [
   {
@@ -38,7 +38,7 @@ export const listParts: ListParts = (size) => [
         name: 'faults',
         what: "Managers are killed, partitioned and paused, and the clients' history is linearizable.",
         guards: WHOLE_CLUSTER,
-        command: runProgram('chaos/history', '--seconds', size(20, 45)),
+        command: runProgram('chaos/linearizability', '--seconds', size(20, 45)),
       },
       {
         name: 'upgrade',

@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { CANNOT_RUN } from '../checks/part.js';
-import { SimRandom } from '../sim/random.js';
+import { CANNOT_RUN } from '../runner/checks/part.js';
+import { IMAGE, PrivateEngine } from '../support/containers/private-engine.js';
 import { LocalCluster } from '../support/local-cluster.js';
-import { IMAGE, PrivateEngine } from '../support/private-engine.js';
+import { SimRandom } from '../support/simulated/random.js';
 
 /**
  * Containers are started, cancelled and killed while their worker and their engine are killed and

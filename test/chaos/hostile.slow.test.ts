@@ -1,5 +1,5 @@
 /** Sends random requests and peer frames to a real manager. VISITS says how many. */
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
 
 // Fixed, because not every seed meets each status. `make check ONLY=bad-input MEMBER=random-requests` tries other seeds.

@@ -1,13 +1,16 @@
-/** Plants a bug in a copy of the build, and expects history.slow.test.ts to fail on that copy. */
+/**
+ * Plants a bug in a copy of the build, and expects linearizability.slow.test.ts to fail on that
+ * copy.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
-import { ask } from '../mutants/check.js';
-import { type Mutant, unit } from '../mutants/mutant.js';
-import { MUTANTS } from '../mutants/mutants.js';
-import { Slot } from '../mutants/slot.js';
-import { containing } from '../pattern.js';
+import { ask } from '../mutation/check.js';
+import { type Mutant, unit } from '../mutation/mutant.js';
+import { MUTANTS } from '../mutation/mutants.js';
+import { Slot } from '../mutation/slot.js';
+import t from '../support/exact-tap.js';
+import { containing } from '../support/pattern.js';
 
 t.setTimeout(360_000);
 

@@ -1,4 +1,4 @@
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { runPrograms } from './programs.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);

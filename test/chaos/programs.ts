@@ -2,8 +2,8 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { SimRandom } from '../sim/random.js';
 import { LocalCluster } from '../support/local-cluster.js';
+import { SimRandom } from '../support/simulated/random.js';
 import { createWait } from '../support/wait.js';
 
 /**

@@ -1,6 +1,6 @@
 import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
 import type { RequestResult, Transport } from '../../src/protocol/transport.js';
-import type { Operation } from '../history/history.js';
+import type { Operation } from '../support/linearizability/history.js';
 import type { Pipeline } from './pipeline.js';
 
 /**

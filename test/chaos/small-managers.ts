@@ -11,7 +11,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Child } from '../../src/cli/lib/processes/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { CANNOT_RUN } from '../checks/part.js';
+import { CANNOT_RUN } from '../runner/checks/part.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { getAnonymousMiB } from '../support/memory.js';
 import { createReminder, scatter, submitOrders } from '../support/reminders.js';

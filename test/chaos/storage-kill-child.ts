@@ -1,7 +1,7 @@
 import { writeSync } from 'node:fs';
 import { openLevelStorage } from '../../storage/level-storage.js';
-import { OPTIONS, seeded } from '../unit/storage/helpers.js';
-import { draw, modelOf } from '../unit/storage/model.js';
+import { OPTIONS, seeded } from '../support/storage/builders.js';
+import { draw, modelOf } from '../support/storage/reference-model.js';
 
 /**
  * Writes batches until it is killed, and prints the number of each acknowledged one. With `-` as

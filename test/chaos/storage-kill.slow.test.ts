@@ -2,7 +2,7 @@
  * A process writes batches to the real storage, and is killed at a random moment of each cycle.
  * `runStorageKill` then reads the storage, and throws if an acknowledged batch is missing.
  */
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { runStorageKill } from './storage-kill.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { fraction, type Random } from '../../src/shared/random.js';
 import { openLevelStorage } from '../../storage/level-storage.js';
-import { OPTIONS, seeded } from '../unit/storage/helpers.js';
-import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
+import { OPTIONS, seeded } from '../support/storage/builders.js';
+import { draw, Model, modelOf, picture } from '../support/storage/reference-model.js';
 
 /**
  * A child process writes batches and reports the acknowledged ones. It gets SIGKILL at a random

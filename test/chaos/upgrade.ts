@@ -4,17 +4,17 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
-import { fetchWith } from '../e2e/http.js';
+import { fetchWith } from '../support/e2e/http.js';
 import { packageRoot } from '../support/package-root.js';
 import { waitFor } from '../support/wait.js';
 import type { Stage } from './faults.js';
-import { type HistoryRun, type Phase, runHistory } from './history.js';
+import { type HistoryRun, type Phase, runHistory } from './linearizability.js';
 import { makeNextBuild } from './next-build.js';
 
 /**
  * Runs real managers, workers and CLIs of two builds in one cluster, while clients submit, read and
  * cancel the same few tasks at every manager. Managers switch builds back and forth, one by one.
- * The client history is then checked as in history.ts.
+ * The client history is then checked as in linearizability.ts.
  */
 
 interface Build {

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { renderCliReference } from './cli-reference.js';
 

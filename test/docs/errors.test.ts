@@ -1,6 +1,6 @@
 /** Generates the reference of errors from error-table.ts, and compares it with the committed page. */
 import { API_ERRORS, type ErrorCode } from '../../src/protocol/errors.js';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { ERRORS, SECTIONS } from './error-table.js';
 import { checkPage, formatTable } from './generated.js';
 

@@ -1,7 +1,7 @@
 /** The pages show the recorded results, and nothing is recorded that they do not show. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { FIGURE_NAMES, renderFigures } from './figures.js';
 import { checkFile } from './generated.js';

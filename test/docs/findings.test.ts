@@ -1,7 +1,7 @@
 /** The list in findings/README.md has the first paragraph of each script's header. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { checkFile } from './generated.js';
 

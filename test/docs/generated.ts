@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Test } from '../exact-tap.js';
+import type { Test } from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 
 /** Fails if the page at `path` differs from `text`. With UPDATE_DOCS=1, rewrites it first. */

@@ -1,7 +1,7 @@
 /** llms.txt is the index of the documentation in the format of https://llmstxt.org. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { checkFile } from './generated.js';
 

@@ -2,10 +2,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Registry } from 'prom-client';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
+import { InProcessCluster } from '../support/manager/in-process-cluster.js';
 import { packageRoot } from '../support/package-root.js';
-import { InProcessCluster } from '../unit/manager/in-process.js';
-import { setUp } from '../unit/worker/helpers.js';
+import { setUp } from '../support/worker/helpers.js';
 import { checkPage, formatTable } from './generated.js';
 
 t.setTimeout(120_000);

@@ -2,7 +2,7 @@ import { createOpenApi } from '../../src/protocol/openapi.js';
 import type { Route } from '../../src/protocol/routes/route.js';
 import { routes } from '../../src/protocol/routes.js';
 import { packageVersion } from '../../src/shared/package.js';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { checkFile } from './generated.js';
 
 t.test('the committed OpenAPI document is the one that managers serve', async (t) => {

@@ -7,7 +7,7 @@ import { listFlags } from '../../src/cli/lib/flags/from-options.js';
 import { program } from '../../src/cli/program.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
 import { createOpenApi } from '../../src/protocol/openapi.js';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');

@@ -1,4 +1,4 @@
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { checkPage } from './generated.js';
 import { renderSdkReference } from './sdk-reference.js';
 

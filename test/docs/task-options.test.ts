@@ -7,7 +7,7 @@ import { documentRow, type Row, type Rows } from '../../src/model/options/option
 import { DEFAULTABLE_ROWS, QUEUE_ROWS } from '../../src/model/options/queue.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
 import { REQUEST_ROWS } from '../../src/model/options/task.js';
-import t from '../exact-tap.js';
+import t from '../support/exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { checkFile, formatTable } from './generated.js';
 

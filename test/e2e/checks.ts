@@ -7,9 +7,9 @@ import {
   type Member,
   PRODUCT,
   runTests,
-} from '../checks/part.js';
-import { DOCKER } from '../checks/tools.js';
-import { listTests } from '../suites.js';
+} from '../runner/checks/part.js';
+import { DOCKER } from '../runner/checks/tools.js';
+import { listTests } from '../runner/suites.js';
 import { packageRoot } from '../support/package-root.js';
 
 const listFiles = (): string[] =>
@@ -45,7 +45,7 @@ const LONGEST_FILES = [
   'e2e/recovery/disk-cure.test',
   'e2e/recovery/salvage.test',
   'e2e/recovery/way-back.test',
-  'e2e/security/credentials.test',
+  'e2e/access/credentials.test',
   'e2e/services/compose.test',
   'e2e/services/exec.test',
   'e2e/services/volume-owners.test',
@@ -59,7 +59,7 @@ const LONGEST_FILES = [
 const SHARED_FILES = readdirSync(join(packageRoot(), 'test/e2e'), { withFileTypes: true })
   .filter((entry) => entry.isFile())
   .map(({ name }) => `test/e2e/${name}`);
-const GUARDED = [...PRODUCT, 'python', 'test/engine', 'test/support', ...SHARED_FILES];
+const GUARDED = [...PRODUCT, 'python', 'test/support/containers', 'test/support', ...SHARED_FILES];
 
 const runInOwnTmp = (files: readonly string[]): Command => [
   'bash',
@@ -76,7 +76,7 @@ function readsPages(file: string): boolean {
 const onPodman = (name: string, names: readonly string[]): Member => ({
   name,
   what: `These tests of containers pass on Podman: ${names.join(', ')}.`,
-  guards: ['src/worker/executors/docker', 'test/engine'],
+  guards: ['src/worker/executors/docker', 'test/support/containers'],
   command: runTests(
     names.map((test) => listFiles().find((file) => file.endsWith(`/${test}.test`)) ?? test),
     { concurrency: 3 },

@@ -20,7 +20,8 @@ export const RESTORE_RANGES = ENTITY_KINDS.map(({ range }) => range);
 
 /**
  * Rebuilds the state from the records of RESTORE_RANGES, which must be added in that order. Loading
- * changes no record, and the result behaves like a state that was never stored (test/restarts).
+ * changes no record, and the result behaves like a state that was never stored
+ * (test/simulation/restarts).
  */
 export class StateRestorer {
   readonly #state: ClusterState;

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { startAgent } from '../../../src/agent/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { defineHandlers } from '../../../src/worker/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import { remove, temporary } from '../../support/processes.js';
-import { compact, listPayloadTables } from '../../unit/storage/payload-tables.js';
-import { flip } from '../../unit/storage/rot.js';
+import { flip } from '../../support/storage/bit-rot.js';
+import { compact, listPayloadTables } from '../../support/storage/payload-tables.js';
 
 t.setTimeout(300_000);
 

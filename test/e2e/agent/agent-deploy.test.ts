@@ -24,10 +24,10 @@ import { StoredFlags } from '../../../src/agent/stored-flags.js';
 import { QuorateClient } from '../../../src/index.js';
 import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t, { type Test } from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(600_000);
 

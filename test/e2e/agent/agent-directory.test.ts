@@ -9,11 +9,11 @@ import { findVolumesDir } from '../../../src/agent/volumes-dir.js';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { enterMountNamespace } from '../../support/e2e/mounts.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
-import { enterMountNamespace } from '../mounts.js';
-import { Terminal } from '../pages.js';
 import type { Commands } from './joining-app.js';
 
 const mayMount = spawnSync('unshare', ['--mount', 'true']).status === 0;

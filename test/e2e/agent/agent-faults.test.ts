@@ -8,9 +8,9 @@ import { QuorateClient } from '../../../src/index.js';
 import { parseToken } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { tryReadFile } from '../../../src/shared/try-read.js';
-import t, { type Test } from '../../exact-tap.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 

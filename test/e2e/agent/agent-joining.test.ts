@@ -16,10 +16,10 @@ import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { defineHandlers } from '../../../src/worker/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 import type { Commands } from './joining-app.js';
 
 t.setTimeout(600_000);

@@ -5,8 +5,8 @@ import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { getDefaultNodeId } from '../../../src/worker/identity.js';
-import t from '../../exact-tap.js';
-import { Terminal } from '../pages.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 
 t.setTimeout(300_000);
 

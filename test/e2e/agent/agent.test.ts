@@ -17,14 +17,14 @@ import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { getSocketPath } from '../../../src/client/transport/unix-socket.js';
 import { QuorateClient, type TaskRequest, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t, { type Test } from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
 import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { sdkContract } from '../../support/sdk/contract.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { sdkContract } from '../../unit/sdk/contract.js';
-import { temporary } from '../cluster.js';
-import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 

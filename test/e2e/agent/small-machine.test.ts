@@ -3,10 +3,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { Terminal } from '../pages.js';
 
 t.setTimeout(300_000);
 

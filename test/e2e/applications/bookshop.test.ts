@@ -1,14 +1,15 @@
 /**
  * The Django code of examples/bookshop runs against a real manager, while its database fails at the
- * worst moments. The week (test/week) runs the whole site, but meets those moments only by chance.
+ * worst moments. The week (test/chaos/application-faults) runs the whole site, but meets those
+ * moments only by chance.
  */
 import { execFile } from 'node:child_process';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
-import t, { type Test } from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
-import { TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 const NEEDS = needsPackages('django.tasks');

@@ -7,12 +7,12 @@ import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { must } from '../../../src/model/util/invariant.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, TestCluster, temporary } from '../cluster.js';
-import { BLOCKS } from '../pages.js';
 import { install, MISSING_PROGRAM, ROOT, SHOP_PATH } from './shop.js';
 
 t.setTimeout(0);

@@ -9,11 +9,11 @@
 
 import { chmodSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
+import { rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { type CliCall, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { type CliCall, startCli, TestCluster, temporary } from '../cluster.js';
 import { type Change, NOTES, SLOW_ORDER, writeRelease } from './day-releases.js';
 import {
   CANNOT_RUN_PROGRAMS,

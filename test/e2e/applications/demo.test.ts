@@ -1,9 +1,9 @@
 /** Runs `quorate dev --demo`, kills its leader, and starts it again on the same data. */
 import { QuorateClient } from '../../../src/client/index.js';
-import { waitUntilFilled } from '../../browser/filled.js';
-import t from '../../exact-tap.js';
+import { isAlive, startCli, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { isAlive, startCli, temporary } from '../cluster.js';
+import { waitUntilFilled } from '../browser/filled.js';
 
 t.test(
   'dev --demo: work continues after a failover and a restart, and no process is left',

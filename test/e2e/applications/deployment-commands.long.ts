@@ -2,9 +2,10 @@
  * The exit codes and the last words of `apply` and `applications rollback`. The subtests continue
  * with one application. deployments.long.ts adds a database, a proxy and a failover.
  */
-import t from '../../exact-tap.js';
+
+import { startCli, TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { startCli, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -7,10 +7,10 @@
 import { chmodSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
+import { rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { type CliResult, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { type CliResult, startCli, TestCluster, temporary } from '../cluster.js';
 import {
   CANNOT_RUN_PROGRAMS,
   install,

@@ -3,12 +3,12 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { startNetworkCluster } from '../../engine/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.js';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { PrivateEngine } from '../../support/private-engine.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -1,7 +1,7 @@
 /**
  * The container half of docs/guides/first-deployment.md, with a real Docker, registry, Traefik and
  * Pebble. One agent with the settings of the guide's first machine stands in for the cluster, which
- * machines/guide.long.ts creates.
+ * e2e/installer/guide.long.ts creates.
  */
 
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
@@ -11,17 +11,17 @@ import { join } from 'node:path';
 import { parse } from 'yaml';
 import { placeDependencies } from '../../../src/installer/release.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t from '../../exact-tap.js';
-import { editFile, getCommands, installGlobally, SECRETS } from '../../machines/guide.js';
-import { packBuild } from '../../machines/package.js';
+import { runScript } from '../../support/bookshop/readme.js';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { REGISTRY } from '../../support/containers/private-engine.js';
+import { CLI, temporary } from '../../support/e2e/cluster.js';
+import { addImage, NO_HTTPS, startPebble, writeApiCertificate } from '../../support/e2e/https.js';
+import t from '../../support/exact-tap.js';
 import { PACKED_FILE } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
-import { REGISTRY } from '../../support/private-engine.js';
 import { waitFor } from '../../support/wait.js';
-import { runScript } from '../../week/readme.js';
-import { CLI, temporary } from '../cluster.js';
-import { addImage, NO_HTTPS, startPebble, writeApiCertificate } from '../https.js';
+import { editFile, getCommands, installGlobally, SECRETS } from '../installer/guide.js';
+import { packBuild } from '../installer/package.js';
 
 t.setTimeout(0);
 

@@ -11,7 +11,7 @@
 import { chmodSync, cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { BLOCKS } from '../pages.js';
+import { BLOCKS } from '../../support/e2e/pages.js';
 import { EXAMPLE, ROOT } from './shop.js';
 
 export const JOURNAL = `${ROOT}/journal`;

@@ -9,13 +9,13 @@ import { devNull } from 'node:os';
 import { join } from 'node:path';
 import type { ServiceView } from '../../../src/protocol/schemas/services.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { readCommandLines } from '../../support/e2e/traefik.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
 import { addStore } from '../backups/volume-setup.js';
-import { CLI, cli, TestCluster, temporary } from '../cluster.js';
-import { readCommandLines } from '../traefik.js';
 import {
   EXAMPLE,
   install,

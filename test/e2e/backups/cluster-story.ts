@@ -8,13 +8,13 @@ import { CopyObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
 import { toKey } from '../../../src/backups/layout.js';
 import { QuorateClient, type StoredBackup } from '../../../src/client/index.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { startFaultyProxy } from '../../backups/faulty-proxy.js';
-import { BUCKET, type StoreKind, skipWithout, startStore } from '../../backups/stores.js';
-import type { Test } from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { startFaultyProxy } from '../../support/backups/faulty-proxy.js';
+import { BUCKET, type StoreKind, skipWithout, startStore } from '../../support/backups/stores.js';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import type { Test } from '../../support/exact-tap.js';
+import { freePort } from '../../support/manager/process-helpers.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { freePort } from '../../unit/manager/process-helpers.js';
-import { cli, startCli, TestCluster, temporary } from '../cluster.js';
 
 const parseLines = <Line>(text: string): Line[] =>
   text

@@ -5,11 +5,11 @@ import { LostVolumes } from '../../../src/installer/backups/volumes.js';
 import type { Machine } from '../../../src/installer/cluster-file.js';
 import type { RestoreRecord } from '../../../src/installer/plan/facts.js';
 import { fromProblem } from '../../../src/protocol/errors.js';
-import { skipWithout } from '../../backups/stores.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { skipWithout } from '../../support/backups/stores.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
 import { addStore, createNotes } from './volume-setup.js';
 
 t.setTimeout(0);

@@ -5,11 +5,11 @@ import { existsSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'n
 import { join } from 'node:path';
 import { toPublicKey } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
-import { Terminal } from '../pages.js';
 import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
 
 t.setTimeout(0);

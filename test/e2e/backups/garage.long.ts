@@ -1,5 +1,5 @@
-import { skipWithout } from '../../backups/stores.js';
-import t from '../../exact-tap.js';
+import { skipWithout } from '../../support/backups/stores.js';
+import t from '../../support/exact-tap.js';
 import { runClusterStory } from './cluster-story.js';
 
 t.setTimeout(0);

@@ -7,11 +7,11 @@ import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, stringify } from 'yaml';
 import { must } from '../../../src/model/util/invariant.js';
-import { hasTool } from '../../checks/tools.js';
-import t, { type Test } from '../../exact-tap.js';
+import { hasTool } from '../../runner/checks/tools.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
-import { BLOCKS } from '../pages.js';
 import { RECIPE_CASES, type RecipeCase } from './recipe-cases.js';
 import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
 

@@ -29,9 +29,9 @@ import type {
   StoreCredentials,
 } from '../../../src/model/backups/store.js';
 import { systemRandom } from '../../../src/shared/random.js';
-import { startFaultyProxy } from '../../backups/faulty-proxy.js';
-import { BUCKET, STORE_KINDS, skipWithout, startStore } from '../../backups/stores.js';
-import t from '../../exact-tap.js';
+import { startFaultyProxy } from '../../support/backups/faulty-proxy.js';
+import { BUCKET, STORE_KINDS, skipWithout, startStore } from '../../support/backups/stores.js';
+import t from '../../support/exact-tap.js';
 import { remove, temporary } from '../../support/processes.js';
 
 const KEY = createRecoveryKey();

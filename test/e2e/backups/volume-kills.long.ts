@@ -1,9 +1,9 @@
 /** Kills the worker, and then the leader, in each phase of a backup and of a restore. The store is Garage. */
 import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
-import t from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
 import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
 
 t.setTimeout(0);

@@ -10,10 +10,10 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { GetObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { BUCKET } from '../../backups/stores.js';
-import t, { type Test } from '../../exact-tap.js';
+import { BUCKET } from '../../support/backups/stores.js';
+import { environmentFor, TestCluster } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { environmentFor, TestCluster } from '../cluster.js';
 import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
 
 t.setTimeout(0);
@@ -308,7 +308,7 @@ t.test('a worker in the temporary instance takes no tasks', OPTIONS, async (t) =
     name: 'notes',
     services: {
       app: {
-        command: [process.execPath, join(import.meta.dirname, '../sdk-worker.js')],
+        command: [process.execPath, join(import.meta.dirname, '../../support/e2e/sdk-worker.js')],
         env,
         volumes: [{ name: 'db' }],
         update: { minHealthyTime: 0 },

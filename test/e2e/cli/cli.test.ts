@@ -5,9 +5,6 @@
  */
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
-import { waitFor } from '../../support/wait.js';
 import {
   type CliResult,
   cli,
@@ -16,8 +13,11 @@ import {
   TestCluster,
   temporary,
   waitForExit,
-} from '../cluster.js';
-import { startProxy } from '../proxy.js';
+} from '../../support/e2e/cluster.js';
+import { startProxy } from '../../support/e2e/proxy.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
+import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(0);
 

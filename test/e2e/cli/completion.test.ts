@@ -2,8 +2,8 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { Terminal } from '../pages.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 
 t.setTimeout(300_000);
 

@@ -4,10 +4,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { program } from '../../../src/cli/program.js';
-import t from '../../exact-tap.js';
+import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { cli, environmentFor, TestCluster, temporary } from '../cluster.js';
 import * as table from './slip-table.js';
 
 t.setTimeout(0);

@@ -5,8 +5,6 @@
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
-import { waitFor } from '../../support/wait.js';
 import {
   type CliResult,
   cli,
@@ -15,7 +13,9 @@ import {
   startCli,
   temporary,
   waitForExit,
-} from '../cluster.js';
+} from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(0);
 

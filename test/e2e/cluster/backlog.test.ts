@@ -4,10 +4,10 @@
  */
 
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import t from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import { submitUntil } from '../../support/e2e/fill.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
-import { submitUntil } from '../fill.js';
 
 t.setTimeout(900_000);
 

@@ -3,11 +3,11 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { get } from 'node:https';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
+import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
+import { freePort } from '../../support/manager/process-helpers.js';
 import { waitFor } from '../../support/wait.js';
-import { freePort } from '../../unit/manager/process-helpers.js';
-import { type CliCall, cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

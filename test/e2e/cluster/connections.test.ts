@@ -1,9 +1,9 @@
 /** A real worker stays connected while a handler blocks its main thread. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -5,11 +5,11 @@
 import { createHash } from 'node:crypto';
 import { QuorateClient } from '../../../src/client/index.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import t, { type Test } from '../../exact-tap.js';
 import { getRecord } from '../../support/demo/evidence.js';
 import { type Acknowledgement, longestGap, type TaskRecord } from '../../support/demo/verdict.js';
+import { faults, TestCluster } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { faults, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -2,11 +2,11 @@
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
-import t from '../../exact-tap.js';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { fetchWith } from '../../support/e2e/http.js';
+import { startProxy } from '../../support/e2e/proxy.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { cli, startCli, TestCluster, temporary } from '../cluster.js';
-import { fetchWith } from '../http.js';
-import { startProxy } from '../proxy.js';
 
 t.setTimeout(0);
 

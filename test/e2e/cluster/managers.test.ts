@@ -6,10 +6,17 @@ import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import {
+  type CliCall,
+  type CliResult,
+  cli,
+  startCli,
+  TestCluster,
+  temporary,
+} from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { freePort } from '../../support/manager/process-helpers.js';
 import { waitFor } from '../../support/wait.js';
-import { freePort } from '../../unit/manager/process-helpers.js';
-import { type CliCall, type CliResult, cli, startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
+import { CLI, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -1,6 +1,6 @@
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import t from '../../exact-tap.js';
-import { TestCluster } from '../cluster.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 
 t.setTimeout(300_000);
 

@@ -4,12 +4,12 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 import { fetchNode, NODES } from '../../support/fetch-node.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
 import { packageRoot } from '../../support/package-root.js';
 import { waitFor } from '../../support/wait.js';
-import { Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 

@@ -5,12 +5,12 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../../../src/client/index.js';
 import { must } from '../../../src/model/util/invariant.js';
-import t from '../../exact-tap.js';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { startProxy } from '../../support/e2e/proxy.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { cli, startCli, TestCluster, temporary } from '../cluster.js';
-import { startProxy } from '../proxy.js';
 
 t.setTimeout(0);
 

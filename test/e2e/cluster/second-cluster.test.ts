@@ -2,10 +2,10 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { type CliCall, cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(400_000);
 

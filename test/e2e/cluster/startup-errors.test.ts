@@ -4,11 +4,17 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import {
+  type CliCall,
+  type CliResult,
+  cli,
+  startCli,
+  temporary,
+} from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { freePort } from '../../support/manager/process-helpers.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { freePort } from '../../unit/manager/process-helpers.js';
-import { type CliCall, type CliResult, cli, startCli, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -2,9 +2,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import t from '../../exact-tap.js';
+import { isAlive, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { isAlive, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -11,10 +11,10 @@ import { ContainerOutput, LOG_CONFIG } from '../../../src/worker/executors/docke
 import type { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import { TaskLogs } from '../../../src/worker/tasks/logs.js';
-import t from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const skip = PrivateEngine.missing('docker') ?? false;

@@ -19,11 +19,11 @@ import { systemClock } from '../../../src/shared/clock.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import { findDockerSocket } from '../../../src/worker/executors/docker/find-socket.js';
 import { pullImage } from '../../../src/worker/executors/docker/images/pull.js';
-import t from '../../exact-tap.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { childrenOf } from '../../support/e2e/children.js';
+import t from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { createWait } from '../../support/wait.js';
-import { childrenOf } from '../children.js';
 
 t.setTimeout(600_000);
 const missing = PrivateEngine.missing();

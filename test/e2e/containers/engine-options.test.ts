@@ -1,9 +1,9 @@
 /** Each container option must have the same effect as the matching flag of `docker run`. */
 
-import t from '../../exact-tap.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 const WAIT = { timeout: WAIT_MS };

@@ -7,12 +7,12 @@ import { existsSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { findNamespaces } from '../../../src/worker/executors/docker/networks/namespaces.js';
-import { startNetworkCluster } from '../../engine/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.js';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -8,11 +8,11 @@ import { mock } from 'node:test';
 import { RUN_OPTIONS } from '../../../src/model/task.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { createExecutor } from '../../engine/executor.js';
-import t from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { createExecutor } from '../../support/containers/executor.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;

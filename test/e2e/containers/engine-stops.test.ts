@@ -11,11 +11,11 @@ import { ExitWatch } from '../../../src/worker/executors/docker/exits/process-ex
 import { EXIT_CHECK_MS } from '../../../src/worker/executors/docker/exits/unreported-exit.js';
 import { listFirstProcesses } from '../../../src/worker/executors/docker/networks/namespaces.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { createExecutor } from '../../engine/executor.js';
-import t, { type Test } from '../../exact-tap.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { createExecutor } from '../../support/containers/executor.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;

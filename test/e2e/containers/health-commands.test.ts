@@ -7,11 +7,11 @@ import { join } from 'node:path';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import type { CommandRunner } from '../../../src/worker/executors/executor.js';
 import { watchHealth } from '../../../src/worker/services/health.js';
-import t, { type Test } from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { ManualClock } from '../../support/manual-clock.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const TIMING = { interval: 3_600_000, timeout: 2000, failureThreshold: 1 };

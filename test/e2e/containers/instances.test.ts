@@ -11,10 +11,10 @@ import {
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

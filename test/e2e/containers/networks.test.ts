@@ -1,9 +1,9 @@
 /** The networks and host names of applications, on two nodes with real engines and firewalls. */
 import { existsSync } from 'node:fs';
-import { startNetworkCluster } from '../../engine/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.js';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(0);

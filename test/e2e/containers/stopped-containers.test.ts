@@ -13,11 +13,11 @@ import {
 } from '../../../src/worker/executors/docker/client.js';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { createExecutor } from '../../engine/executor.js';
-import t from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { createExecutor } from '../../support/containers/executor.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 const REAPER = new URL('../../../src/worker/executors/docker/reaper.js', import.meta.url);

@@ -1,9 +1,9 @@
 /** The CPU and memory of real programs and containers, and the times of a container's lines. */
 
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

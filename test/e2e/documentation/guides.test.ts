@@ -1,15 +1,15 @@
 /**
  * Each `ts` block of README.md and docs/ compiles. Those of docs/guides/handlers.md that name their
- * files are programs, which run. test/install/readme.long.ts runs those of README.md.
+ * files are programs, which run. test/e2e/package/readme.long.ts runs those of README.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { DOC_PAGES, isStackPage } from '../../doc-pages.js';
-import t from '../../exact-tap.js';
+import { DOC_PAGES, isStackPage } from '../../support/doc-pages.js';
+import t from '../../support/exact-tap.js';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
 import { packageRoot } from '../../support/package-root.js';
-import { InProcessCluster } from '../../unit/manager/in-process.js';
 
 t.setTimeout(300_000);
 

@@ -12,48 +12,48 @@ import {
   type LocalManager,
 } from '../../../src/cli/lib/processes/children.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import { startReceiver } from '../../support/e2e/receiver.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { startReceiver } from '../monitoring/receiver.js';
-import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 
 /** Commands that this file does not run. A pattern is matched against `PAGE, HEADING: COMMAND`. */
 const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
-  'run by test/deploy/quick-start.ts': /^docs\/operations\/setup.md, Three machines/,
-  'run by test/machines/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
+  'run by test/e2e/deploy/quick-start.ts': /^docs\/operations\/setup.md, Three machines/,
+  'run by test/e2e/installer/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
     /^docs\/operations\/install.md,/,
-  'run by test/machines/restore.long.ts':
+  'run by test/e2e/installer/restore.long.ts':
     /^docs\/operations\/restore.md, (Run the restore|Before you resume|Rehearse with a drill):/,
   'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
-  'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
+  'run by test/e2e/installer/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
     /^docs\/(guides\/first-deployment.md,|operations\/setup.md, Setting up machines:)/,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/backups/guide.long.ts':
     /^docs\/operations\/(backup|restore).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,
   'run by test/e2e/python/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python/python.test.ts': /^docs\/guides\/python.md,/,
-  'run by test/deploy/containers.ts': /^docs\/operations\/setup.md, (Containers|Kubernetes):/,
-  'run by test/deploy/kubelet.ts':
+  'run by test/e2e/deploy/containers.ts': /^docs\/operations\/setup.md, (Containers|Kubernetes):/,
+  'run by test/e2e/deploy/kubelet.ts':
     /^docs\/operations\/setup.md, (Updating the pods|From \w+ managers to \w+|Opening the dashboard):/,
-  'run by test/deploy/systemd-cases.ts': /^docs\/operations\/setup.md, A worker without root:/,
+  'run by test/e2e/deploy/systemd-cases.ts': /^docs\/operations\/setup.md, A worker without root:/,
   'run by test/e2e/recovery/runbook.long.ts':
     /^docs\/operations\/alerts.md, (noLeader|managerSilent|stateDiverged|disksFull|queueLate):/,
   'run by test/e2e/recovery/way-back.test.ts':
     /^docs\/operations\/runbook.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
-  'run by test/install/readme.long.ts':
+  'run by test/e2e/package/readme.long.ts':
     /^README.md, (Install|Three managers, .*|More examples|A job|A workflow|A service):/,
-  'run by test/machines/lifecycle.long.ts, with a file of its own':
+  'run by test/e2e/installer/lifecycle.long.ts, with a file of its own':
     /^README.md, A cluster on your servers:/,
-  'run by test/install/tutorial.long.ts': /^docs\/tutorial.md,/,
+  'run by test/e2e/package/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
-  'not run: they need a running systemd (test/deploy/systemd.slow.test.ts checks the units)':
+  'not run: they need a running systemd (test/unit/deploy/systemd.slow.test.ts checks the units)':
     /^docs\/operations\/setup.md, systemd:|: (systemctl|timedatectl)\b/,
 };
 

@@ -11,13 +11,13 @@ import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
 import { readClusterFile } from '../../../src/installer/cluster-file.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
-import { isStackPage } from '../../doc-pages.js';
-import t from '../../exact-tap.js';
+import { isStackPage } from '../../support/doc-pages.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import { BLOCKS, type Block, Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
+import { promtool } from '../../support/metric-rules.js';
 import { linkPackage } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
-import { promtool } from '../../unit/metrics/rules.js';
-import { TestCluster } from '../cluster.js';
-import { BLOCKS, type Block, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 

@@ -1,4 +1,4 @@
-import { type ListParts, runTests } from '../../checks/part.js';
+import { type ListParts, runTests } from '../../runner/checks/part.js';
 
 export const listParts: ListParts = () => [
   {
@@ -53,12 +53,12 @@ export const listParts: ListParts = () => [
           'src/manager/metrics',
           'deploy/prometheus',
           'deploy/grafana',
-          'test/queries',
+          'test/integration/promql',
           'docs/guides/queues.md',
           'docs/operations/metrics.md',
           'docs/operations/alerts.md',
         ],
-        command: runTests(['queries/queries.long']),
+        command: runTests(['integration/promql/queries.long']),
         tools: ['promtool'],
       },
     ],

@@ -2,14 +2,14 @@
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../../src/model/util/invariant.js';
-import t, { type Test } from '../../exact-tap.js';
+import { startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(300_000);
 
 /** The flags of this application choose how it ends without waiting for its worker to close. */
-const APPLICATION = join(import.meta.dirname, '../sdk-worker.js');
+const APPLICATION = join(import.meta.dirname, '../../support/e2e/sdk-worker.js');
 
 t.test('kills of an idle worker raise an alert, and its clean exits do not', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });

@@ -1,11 +1,11 @@
 /**
  * The dashboard in a real browser: a failed task is seen, and tried again. All views:
- * test/browser/demo.long.ts.
+ * test/e2e/browser/demo.long.ts.
  */
 
-import { openBrowser, openPage } from '../../browser/browser.js';
-import t from '../../exact-tap.js';
-import { TestCluster } from '../cluster.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { openBrowser, openPage } from '../browser/browser.js';
 
 t.setTimeout(300_000);
 

@@ -6,9 +6,9 @@ import {
   QuorateClient,
   type QuorateClientOptions,
 } from '../../../src/client/index.js';
-import t from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
 
 t.setTimeout(300_000);
 

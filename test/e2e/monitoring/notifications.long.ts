@@ -14,12 +14,12 @@ import {
 } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t, { type Test } from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import { startReceiver } from '../../support/e2e/receiver.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { createWait } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
-import { BLOCKS, Terminal } from '../pages.js';
-import { startReceiver } from './receiver.js';
 
 t.setTimeout(1_500_000);
 t.jobs = 5;

@@ -3,10 +3,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { startAgent } from '../../../src/agent/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t from '../../exact-tap.js';
-import { temporary } from '../cluster.js';
-import { Terminal } from '../pages.js';
-import { startReceiver } from './receiver.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import { startReceiver } from '../../support/e2e/receiver.js';
+import t from '../../support/exact-tap.js';
 
 t.setTimeout(300_000);
 

@@ -8,10 +8,10 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Child, freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { DASHBOARD, RULES } from '../../support/metric-rules.js';
 import { waitFor } from '../../support/wait.js';
-import { DASHBOARD, RULES } from '../../unit/metrics/rules.js';
-import { startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 
@@ -132,7 +132,7 @@ t.test(
     t.equal(await targets(), all);
 
     // A new worker has the handler `work`, which fails.
-    const handlers = join(import.meta.dirname, '../faulty-worker.js');
+    const handlers = join(import.meta.dirname, '../../support/e2e/faulty-worker.js');
     startCli(t, ['worker', '--handlers', handlers, '--listen-metrics', '127.0.0.1:0'], {
       managers: cluster.local.addresses,
       env: { FAULT: 'broken' },

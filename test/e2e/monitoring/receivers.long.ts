@@ -8,10 +8,10 @@ import { formatRequest } from '../../../src/manager/notify/formats.js';
 import type { MessageItem } from '../../../src/manager/notify/message.js';
 import { createHttpSend } from '../../../src/manager/notify/send.js';
 import type { ChannelFormat } from '../../../src/model/channel.js';
-import t, { type Test } from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { startReceiver } from '../../support/e2e/receiver.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
-import { startReceiver } from './receiver.js';
 
 t.setTimeout(300_000);
 

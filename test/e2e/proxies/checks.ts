@@ -1,5 +1,5 @@
-import { type ListParts, runTests } from '../../checks/part.js';
-import { DOCKER } from '../../checks/tools.js';
+import { type ListParts, runTests } from '../../runner/checks/part.js';
+import { DOCKER } from '../../runner/checks/tools.js';
 
 export const listParts: ListParts = () => [
   {

@@ -10,14 +10,14 @@ import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import { callUnverified } from '../../../src/client/access/fetch-ca.js';
 import { withSystemCa } from '../../../src/protocol/token.js';
-import { openBrowser } from '../../browser/browser.js';
-import { rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
+import { rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { CLI, temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { linkPackage } from '../../support/own-package.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, temporary } from '../cluster.js';
-import { BLOCKS, Terminal } from '../pages.js';
+import { openBrowser } from '../browser/browser.js';
 
 t.setTimeout(0);
 

@@ -15,17 +15,23 @@ import { text } from 'node:stream/consumers';
 import { MAX_PROXY_SILENCE_MS } from '../../../src/manager/shared/proxy-polls.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import {
+  NO_HTTPS,
+  type Pebble,
+  prepareHttps,
+  type Reply,
+  TRAEFIK_WORKER_ARGS,
+} from '../../support/e2e/https.js';
+import { readCommandLines } from '../../support/e2e/traefik.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, TestCluster, temporary } from '../cluster.js';
-import { NO_HTTPS, type Pebble, prepareHttps, type Reply, TRAEFIK_WORKER_ARGS } from '../https.js';
-import { readCommandLines } from '../traefik.js';
 
 t.setTimeout(0);
 
 const PROXY = 'traefik.proxy';
-const SERVER = join(import.meta.dirname, '../instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
 const POLL_MS = 100;
 
 /** Resolves with the first response that has this body, and a certificate from this Pebble. */

@@ -3,14 +3,14 @@ import { get } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.js';
+import t from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
-import { NO_TRAEFIK, startTraefik } from '../traefik.js';
 
 t.setTimeout(0);
 
-const SERVER = join(import.meta.dirname, '../instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
 
 t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });

@@ -7,17 +7,17 @@ import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { ServiceDefinition, ServiceEndpoint } from '../../../src/protocol/schemas/services.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, TestCluster, temporary } from '../cluster.js';
-import { NO_TRAEFIK, startTraefik } from '../traefik.js';
 
 t.setTimeout(0);
 
 /** This server responds with its variable VERSION. The version `neverReady` responds with 500. */
-const SERVER = join(import.meta.dirname, '../instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
 const NO_ENGINE = PrivateEngine.missing() ?? false;
 
 const ask = (url: string): Promise<string> =>

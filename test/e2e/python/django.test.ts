@@ -3,14 +3,14 @@
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 import { linkPackage } from '../../support/own-package.js';
 import { packageRoot } from '../../support/package-root.js';
 import { startPostgres } from '../../support/postgres.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { environmentFor, TestCluster, temporary } from '../cluster.js';
-import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);
 const NEEDS = needsPackages('django', 'gunicorn', 'pip', 'psycopg', 'sentry_sdk', 'sqlalchemy');

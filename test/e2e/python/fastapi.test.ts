@@ -4,12 +4,12 @@ import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import { BLOCKS } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
-import { BLOCKS } from '../pages.js';
 
 t.setTimeout(0);
 

@@ -4,10 +4,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { packageVersion } from '../../../src/shared/package.js';
-import t from '../../exact-tap.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, needsPackages, PYTHON } from '../../support/python.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -7,12 +7,19 @@ import { startAgent } from '../../../src/agent/index.js';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { defineHandlers, Worker } from '../../../src/worker/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import {
+  cli,
+  environmentFor,
+  isAlive,
+  startCli,
+  TestCluster,
+  temporary,
+} from '../../support/e2e/cluster.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { findPython, NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { cli, environmentFor, isAlive, startCli, TestCluster, temporary } from '../cluster.js';
-import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);
 

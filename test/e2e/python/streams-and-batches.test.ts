@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { startAgent } from '../../../src/agent/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

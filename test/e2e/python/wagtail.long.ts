@@ -10,11 +10,11 @@ import { spawnSync } from 'node:child_process';
 import { appendFileSync, cpSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import t from '../../exact-tap.js';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { waitFor } from '../../support/wait.js';
-import { environmentFor, TestCluster, temporary } from '../cluster.js';
-import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(0);
 

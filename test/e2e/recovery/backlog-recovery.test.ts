@@ -23,12 +23,12 @@ import { taskId } from '../../../src/model/ids.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
-import { configOf, founded } from '../../bootstrapped.js';
-import t from '../../exact-tap.js';
-import { checkInvariants } from '../../invariants.js';
+import { handler, submit } from '../../support/cluster/replicas.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { checkInvariants } from '../../support/invariants/state.js';
+import { configOf, founded } from '../../support/manager/bootstrapped.js';
 import { waitUntil } from '../../support/wait.js';
-import { handler, submit } from '../../unit/cluster/helpers.js';
-import { temporary } from '../cluster.js';
 
 /** These tasks are a large backlog for the state of 8 MiB that the test allows. */
 const IDS = Array.from({ length: 801 }, (_, n) => taskId(`t${n}`));

@@ -1,4 +1,4 @@
-import { type ListParts, runTests } from '../../checks/part.js';
+import { type ListParts, runTests } from '../../runner/checks/part.js';
 
 export const listParts: ListParts = (size) => [
   {
@@ -17,7 +17,7 @@ export const listParts: ListParts = (size) => [
         name: 'lost-majority',
         what: 'Two of three managers are replaced by empty ones, and the survivor recovers the cluster.',
         guards: ['src/manager/bootstrap', 'src/manager/membership'],
-        command: runTests(['unit/manager/recovery/lost-majority.long']),
+        command: runTests(['unit/manager/bootstrap/lost-majority.long']),
         env: { ROUNDS: size(1, 12) },
       },
       {

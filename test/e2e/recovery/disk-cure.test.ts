@@ -12,11 +12,11 @@ import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../../src/manager/shared/disk-space.js';
-import t, { type Test } from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import { submitUntil } from '../../support/e2e/fill.js';
+import { enterMountNamespace } from '../../support/e2e/mounts.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
-import { submitUntil } from '../fill.js';
-import { enterMountNamespace } from '../mounts.js';
 
 const DISK_MIB = Number(process.env.DISK_MIB ?? 400);
 const MANAGERS = Number(process.env.MANAGERS ?? 3);

@@ -12,10 +12,10 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { faults, TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { compact, listPayloadTables } from '../../support/storage/payload-tables.js';
 import { waitFor } from '../../support/wait.js';
-import { compact, listPayloadTables } from '../../unit/storage/payload-tables.js';
-import { faults, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

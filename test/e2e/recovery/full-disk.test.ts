@@ -3,10 +3,10 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import { enterMountNamespace } from '../../support/e2e/mounts.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
-import { enterMountNamespace } from '../mounts.js';
 
 const INPUT = 'x'.repeat(100_000);
 const mayMount = spawnSync('unshare', ['--mount', 'true']).status === 0;

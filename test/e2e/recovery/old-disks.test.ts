@@ -12,10 +12,10 @@ import type { Child } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import { Links } from '../../chaos/links.js';
-import t from '../../exact-tap.js';
 import { sameRevision } from '../../support/demo/evidence.js';
+import { cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { cli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

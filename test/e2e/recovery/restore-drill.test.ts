@@ -12,11 +12,11 @@ import {
   managerArgs,
 } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../../src/client/index.js';
-import t from '../../exact-tap.js';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { fetchWith } from '../../support/e2e/http.js';
+import t from '../../support/exact-tap.js';
+import { freePort } from '../../support/manager/process-helpers.js';
 import { waitFor } from '../../support/wait.js';
-import { freePort } from '../../unit/manager/process-helpers.js';
-import { cli, startCli, TestCluster, temporary } from '../cluster.js';
-import { fetchWith } from '../http.js';
 
 t.setTimeout(0);
 

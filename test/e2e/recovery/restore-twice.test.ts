@@ -9,9 +9,9 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
-import t from '../../exact-tap.js';
+import { cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { cli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -6,10 +6,10 @@
  */
 import { rmSync } from 'node:fs';
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
-import t, { type Test } from '../../exact-tap.js';
+import { type CliCall, type CliResult, startCli, TestCluster } from '../../support/e2e/cluster.js';
+import { getCommands } from '../../support/e2e/runbook.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { type CliCall, type CliResult, startCli, TestCluster } from '../cluster.js';
-import { getCommands } from '../runbook.js';
 
 t.setTimeout(0);
 

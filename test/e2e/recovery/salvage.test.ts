@@ -26,13 +26,13 @@ import { taskId } from '../../../src/model/ids.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import { readRemains } from '../../../storage/salvage.js';
-import t, { type Test } from '../../exact-tap.js';
-import { checkInvariants } from '../../invariants.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { Terminal } from '../../support/e2e/pages.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { checkInvariants } from '../../support/invariants/state.js';
+import { flip } from '../../support/storage/bit-rot.js';
+import { batch, entry, seeded } from '../../support/storage/builders.js';
 import { waitFor } from '../../support/wait.js';
-import { batch, entry, seeded } from '../../unit/storage/helpers.js';
-import { flip } from '../../unit/storage/rot.js';
-import { temporary } from '../cluster.js';
-import { Terminal } from '../pages.js';
 
 t.setTimeout(0);
 /** The number of random offsets at which each data file is damaged. */

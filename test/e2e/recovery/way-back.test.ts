@@ -8,10 +8,10 @@
  */
 import { join } from 'node:path';
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
-import t, { type Test } from '../../exact-tap.js';
+import { type CliCall, cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { getCommands } from '../../support/e2e/runbook.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { type CliCall, cli, startCli, TestCluster, temporary } from '../cluster.js';
-import { getCommands } from '../runbook.js';
 
 t.setTimeout(600_000);
 

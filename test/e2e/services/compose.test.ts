@@ -9,12 +9,12 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { MAX_SPARE_ADDRESSES } from '../../../src/worker/executors/docker/networks/service-addresses.js';
-import { startNetworkCluster } from '../../engine/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.js';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -18,10 +18,10 @@ import {
   readUntilClosed,
   startContainerCommand,
 } from '../../../src/worker/executors/docker/command.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

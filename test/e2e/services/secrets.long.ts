@@ -14,11 +14,11 @@ import type { LocalManager } from '../../../src/cli/lib/processes/children.js';
 import type { Route } from '../../../src/protocol/routes/route.js';
 import { routes } from '../../../src/protocol/routes.js';
 import type { ServiceView } from '../../../src/protocol/schemas/services.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine, REGISTRY } from '../../support/private-engine.js';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { IMAGE, PrivateEngine, REGISTRY } from '../../support/containers/private-engine.js';
+import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, cli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -10,9 +10,9 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker } from '../../../src/worker/index.js';
-import t from '../../exact-tap.js';
+import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, cli, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -1,10 +1,10 @@
 /** Services through the command line, with real programs. traefik.long.ts adds load and containers. */
 import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, TestCluster, temporary } from '../cluster.js';
-import { BLOCKS } from '../pages.js';
 
 t.setTimeout(0);
 
@@ -12,7 +12,7 @@ t.setTimeout(0);
  * This server responds with its variable VERSION, but the version `exits` fails at its start. It
  * becomes unhealthy when SICK_DIR has a file with its instance's id, and exits on /crash.
  */
-const SERVER = join(import.meta.dirname, '../instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
 
 // The subtests share two workers, and several of them continue with the service `api`.
 t.test('services on real workers', { timeout: 0 }, async (t) => {

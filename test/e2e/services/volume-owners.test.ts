@@ -3,12 +3,12 @@ import { execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { writeApiCertificate } from '../../support/e2e/https.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
-import { writeApiCertificate } from '../https.js';
 
 t.setTimeout(0);
 

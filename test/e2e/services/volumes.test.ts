@@ -10,10 +10,10 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t, { type Test } from '../../exact-tap.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

@@ -9,9 +9,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
+import { environmentFor, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { environmentFor, startCli, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 
@@ -19,7 +19,7 @@ t.test('attempts on real processes', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { client, local } = cluster;
   const directory = temporary(t);
-  const handlers = join(import.meta.dirname, '../faulty-worker.js');
+  const handlers = join(import.meta.dirname, '../../support/e2e/faulty-worker.js');
   for (const name of ['broken', 'newer', 'plain', 'threads'])
     startCli(
       t,
@@ -155,9 +155,13 @@ t.test('attempts on real processes', async (t) => {
       ['', 'SIGINT'],
     ] as const;
     for (const [restarts, [flag, signal]] of rounds.entries()) {
-      const child = spawn(process.execPath, [join(import.meta.dirname, '../sdk-worker.js'), flag], {
-        env,
-      });
+      const child = spawn(
+        process.execPath,
+        [join(import.meta.dirname, '../../support/e2e/sdk-worker.js'), flag],
+        {
+          env,
+        },
+      );
       const exited = once(child, 'exit');
       t.teardown(() => void child.kill('SIGKILL'));
       await waitFor(

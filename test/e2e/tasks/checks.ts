@@ -1,4 +1,4 @@
-import { type ListParts, runTests } from '../../checks/part.js';
+import { type ListParts, runTests } from '../../runner/checks/part.js';
 
 export const listParts: ListParts = () => [
   {

@@ -12,12 +12,12 @@ import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { systemClock } from '../../../src/shared/clock.js';
-import t, { type Test } from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 import { type BehaviourName, NON_RETRYABLE_EXIT_CODE, toArgv } from './contract-behaviours.js';
 
 /** `handler` runs on the worker's main thread, and `thread` runs the same code in a thread. */

@@ -24,12 +24,12 @@ import { pipeline } from 'node:stream';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { Links } from '../../chaos/links.js';
-import t, { type Test } from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { childrenOf } from '../../support/e2e/children.js';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { waitFor } from '../../support/wait.js';
-import { childrenOf } from '../children.js';
-import { CLI, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 // The tests mostly wait for leases to run out.

@@ -5,8 +5,8 @@
  */
 
 import { type ErrorGroup, QuorateClient } from '../../../src/client/index.js';
-import t from '../../exact-tap.js';
-import { TestCluster } from '../cluster.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 
 t.setTimeout(300_000);
 

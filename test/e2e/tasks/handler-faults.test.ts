@@ -1,6 +1,7 @@
 /**
  * A handler throws outside its promise, blocks, or kills its worker. The guilty task must be
- * identified, and the tasks beside it must still succeed. The handlers are in ../handlers.ts.
+ * identified, and the tasks beside it must still succeed. The handlers are in
+ * ../../support/e2e/handlers.ts.
  *
  * `untilThere` waits until a file exists, and `compute` blocks its thread until then. `fault`
  * causes one of `FAULTS`, and `deadly` kills its worker with SIGKILL.
@@ -8,10 +9,10 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
-import t from '../../exact-tap.js';
+import { isAlive, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { FAULTS } from '../../support/e2e/handlers.js';
+import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { isAlive, TestCluster, temporary } from '../cluster.js';
-import { FAULTS } from '../handlers.js';
 
 t.setTimeout(0);
 

@@ -13,10 +13,10 @@ import type { Alert } from '../../../src/model/alert.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { tryReadFile } from '../../../src/shared/try-read.js';
 import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.js';
-import t, { type Test } from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
+import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { CLI, environmentFor, TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

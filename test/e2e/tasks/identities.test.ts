@@ -5,10 +5,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { fetchWith } from '../../support/e2e/http.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { environmentFor, TestCluster, temporary } from '../cluster.js';
-import { fetchWith } from '../http.js';
 
 t.setTimeout(0);
 
@@ -19,10 +19,14 @@ interface Program {
 }
 
 function start(t: Test, managers: readonly string[], state: string): Program {
-  const child = spawn(process.execPath, [join(import.meta.dirname, '../sdk-worker.js')], {
-    stdio: ['ignore', 'ignore', 'pipe'],
-    env: { ...process.env, ...environmentFor(managers), QUORATE_DATA_DIR: state },
-  });
+  const child = spawn(
+    process.execPath,
+    [join(import.meta.dirname, '../../support/e2e/sdk-worker.js')],
+    {
+      stdio: ['ignore', 'ignore', 'pipe'],
+      env: { ...process.env, ...environmentFor(managers), QUORATE_DATA_DIR: state },
+    },
+  );
   let output = '';
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
     output += text;

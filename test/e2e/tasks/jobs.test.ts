@@ -14,8 +14,8 @@ import { Value } from 'typebox/value';
 import * as v from 'valibot';
 import { z } from 'zod';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t from '../../exact-tap.js';
-import { InProcessCluster } from '../../unit/manager/in-process.js';
+import t from '../../support/exact-tap.js';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
 
 t.setTimeout(300_000);
 

@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogChunk } from '../../../src/client/index.js';
 import { EXIT } from '../../../src/terminal/exit.js';
-import t, { type Test } from '../../exact-tap.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(300_000);
 

@@ -7,11 +7,11 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { waitFor } from '../../support/wait.js';
-import { temporary } from '../cluster.js';
 
 t.setTimeout(0);
 

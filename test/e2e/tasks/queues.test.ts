@@ -6,10 +6,10 @@
 
 import type { QueueOptions } from '../../../src/client/index.js';
 import { Worker } from '../../../src/worker/index.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster } from '../cluster.js';
 
 t.setTimeout(300_000);
 const cluster = await TestCluster.start(t, { workers: [] });

@@ -4,11 +4,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { defineHandlers, NonRetryableError, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import { openBrowser, openPage } from '../../browser/browser.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { CLI, environmentFor, TestCluster, temporary } from '../cluster.js';
+import { openBrowser, openPage } from '../browser/browser.js';
 
 t.setTimeout(300_000);
 

@@ -4,10 +4,10 @@
  */
 
 import { Worker } from '../../../src/worker/index.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { cli, environmentFor, TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { cli, environmentFor, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

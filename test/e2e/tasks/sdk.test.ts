@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { QuorateClient, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import t from '../../exact-tap.js';
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { sdkContract } from '../../unit/sdk/contract.js';
-import { TestCluster } from '../cluster.js';
+import { sdkContract } from '../../support/sdk/contract.js';
 
 t.setTimeout(300_000);
 

@@ -1,8 +1,9 @@
 /** The commands that change existing tasks, on a real cluster. */
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+
+import { startCli, TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { startCli, TestCluster } from '../cluster.js';
 
 t.setTimeout(0);
 

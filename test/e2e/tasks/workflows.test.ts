@@ -4,11 +4,11 @@ import { chmodSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { QuorateClient, WorkflowView } from '../../../src/client/index.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
+import { containing } from '../../support/pattern.js';
 import { waitFor } from '../../support/wait.js';
-import { TestCluster, temporary } from '../cluster.js';
 
 t.setTimeout(600_000);
 

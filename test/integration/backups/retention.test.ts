@@ -11,8 +11,8 @@ import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import { prune } from '../../../src/backups/retention.js';
 import { type BackupSource, DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
 import { systemRandom } from '../../../src/shared/random.js';
-import { createMemoryStore } from '../../backups/memory-store.js';
-import t from '../../exact-tap.js';
+import { createMemoryStore } from '../../support/backups/memory-store.js';
+import t from '../../support/exact-tap.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

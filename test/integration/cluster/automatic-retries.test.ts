@@ -1,7 +1,7 @@
 /** When the next attempt of a task, or the next try of a step, may start. */
 import type { Postponement } from '../../../src/model/tasks/attempts.js';
-import t from '../../exact-tap.js';
-import { item, submit } from '../../unit/cluster/helpers.js';
+import { item, submit } from '../../support/cluster/replicas.js';
+import { RetryStory, succeeded } from '../../support/cluster/retry-story.js';
 import {
   A,
   type Entry,
@@ -10,8 +10,8 @@ import {
   putService,
   retry,
   setQueue,
-} from '../../unit/cluster/refusals/story.js';
-import { RetryStory, succeeded } from '../../unit/cluster/retry-story.js';
+} from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
 
 const BACKOFF = { maxAttempts: 5, backoff: { delay: 100, maxDelay: 10_000, jitter: 0 } };
 

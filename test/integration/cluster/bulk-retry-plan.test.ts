@@ -12,8 +12,8 @@ import { toScope } from '../../../src/model/access/scope.js';
 import { type TaskId, taskId } from '../../../src/model/ids.js';
 import type { Task, TaskState } from '../../../src/model/task.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
-import t from '../../exact-tap.js';
-import { submit } from '../../unit/cluster/helpers.js';
+import { submit } from '../../support/cluster/replicas.js';
+import { begun, RetryStory } from '../../support/cluster/retry-story.js';
 import {
   add,
   array,
@@ -25,8 +25,8 @@ import {
   setQueue,
   times,
   workflow,
-} from '../../unit/cluster/refusals/story.js';
-import { begun, RetryStory } from '../../unit/cluster/retry-story.js';
+} from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
 
 /** The counters of the state when the first call of a bulk retry arrives. */
 function getStart({ state }: RetryStory) {

@@ -9,9 +9,15 @@ import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
 import { epoch, nodeId, session, taskId } from '../../../src/model/ids.js';
 import { withOptions } from '../../../src/model/tasks/spec.js';
-import t from '../../exact-tap.js';
-import { handler, NEWEST_VERSION, Replica, register, submit } from '../../unit/cluster/helpers.js';
-import { array, job } from '../../unit/cluster/refusals/story.js';
+import {
+  handler,
+  NEWEST_VERSION,
+  Replica,
+  register,
+  submit,
+} from '../../support/cluster/replicas.js';
+import { array, job } from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
 
 const COUNT = 150;
 const RUN = { run: { ...handler, input: 'x'.repeat(2000) } };

@@ -6,8 +6,8 @@ import type { CommandOf } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { FullSpec } from '../../../src/model/task.js';
 import { getTally, RETRY_GRACE_MS } from '../../../src/model/workflow.js';
-import t from '../../exact-tap.js';
-import { submit } from '../../unit/cluster/helpers.js';
+import { submit } from '../../support/cluster/replicas.js';
+import { after, RetryStory, succeeded, withContents } from '../../support/cluster/retry-story.js';
 import {
   add,
   array,
@@ -22,8 +22,8 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../unit/cluster/refusals/story.js';
-import { after, RetryStory, succeeded, withContents } from '../../unit/cluster/retry-story.js';
+} from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
 
 const ALLOWED = { allowFailure: true };
 /** A new story begins at 1,000,000. */

@@ -1,12 +1,19 @@
 /**
  * The rules for the retry of a saga (docs/reference/step-rules.md), each in a story in which no
  * other rule gives the same answer. The parent is `a`, and its first child is `w:0`.
- * refusals/sagas.test.ts compares cluster versions, and sdk/sagas.test.ts has real handlers.
+ * refusals/sagas.test.ts compares cluster versions, and sdk/steps/sagas.test.ts has real handlers.
  */
 import type { CommandOf } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
-import t from '../../exact-tap.js';
-import { item, submit } from '../../unit/cluster/helpers.js';
+import { item, submit } from '../../support/cluster/replicas.js';
+import {
+  begun,
+  failed,
+  RetryStory,
+  startChildren,
+  succeeded,
+  undoing,
+} from '../../support/cluster/retry-story.js';
 import {
   A,
   cancel,
@@ -19,15 +26,8 @@ import {
   retry,
   setQueue,
   times,
-} from '../../unit/cluster/refusals/story.js';
-import {
-  begun,
-  failed,
-  RetryStory,
-  startChildren,
-  succeeded,
-  undoing,
-} from '../../unit/cluster/retry-story.js';
+} from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
 
 const MINUTE_MS = 60_000;
 /** A minute after the beginning of a story. */

@@ -5,8 +5,8 @@ import { Records } from '../../../src/cluster/salvage/records.js';
 import { taskId } from '../../../src/model/ids.js';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
-import t from '../../exact-tap.js';
-import { submit } from '../../unit/cluster/helpers.js';
+import { submit } from '../../support/cluster/replicas.js';
+import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
 import {
   A,
   add,
@@ -18,8 +18,8 @@ import {
   job,
   retry,
   workflow,
-} from '../../unit/cluster/refusals/story.js';
-import { after, RetryStory, withContents } from '../../unit/cluster/retry-story.js';
+} from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
 
 const UNDOABLE: Entry = { kind: 'undoable', name: 'charge' };
 const KEY = { unique: { key: 'seat', onConflict: 'ignore' } } as const;

@@ -1,6 +1,5 @@
 /** The order in which the parts of a file take effect. shop.ts explains the helpers. */
 
-import t from '../../exact-tap.js';
 import {
   allAt,
   DATA,
@@ -11,8 +10,9 @@ import {
   Shop,
   scheduled,
   UPDATE,
-} from '../../unit/deployments/shop.js';
-import { ServiceCluster } from '../../unit/services/helpers.js';
+} from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { ServiceCluster } from '../../support/services/service-cluster.js';
 
 const PORT = { ports: [{ name: 'main', static: 8000 }] };
 

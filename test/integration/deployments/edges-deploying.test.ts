@@ -1,12 +1,11 @@
 /**
  * The rare cases of the rules 1 to 8 of docs/reference/deployment-rules.md.
- * unit/deployments/rules.test.ts has the main case of each row.
+ * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
 import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.js';
 import { getVersion } from '../../../src/model/service.js';
 import { must } from '../../../src/model/util/invariant.js';
-import t from '../../exact-tap.js';
 import {
   allAt,
   MIGRATES,
@@ -15,9 +14,10 @@ import {
   runs,
   scheduled,
   UPDATE,
-} from '../../unit/deployments/shop.js';
-import { EXCLUSIVE, NO_SURGE, PORT } from '../../unit/deployments/situations.js';
-import { database, file, StateShop } from '../../unit/deployments/state-shop.js';
+} from '../../support/deployments/shop.js';
+import { EXCLUSIVE, NO_SURGE, PORT } from '../../support/deployments/situations.js';
+import { database, file, StateShop } from '../../support/deployments/state-shop.js';
+import t from '../../support/exact-tap.js';
 
 const handled = (name: string) => ({
   every: '1h',

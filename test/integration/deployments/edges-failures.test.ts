@@ -1,9 +1,8 @@
 /**
  * The rare cases of the rules 9 to 15 of docs/reference/deployment-rules.md.
- * unit/deployments/rules.test.ts has the main case of each row.
+ * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
-import t from '../../exact-tap.js';
 import {
   allAt,
   MIGRATES,
@@ -12,15 +11,16 @@ import {
   runs,
   scheduled,
   UPDATE,
-} from '../../unit/deployments/shop.js';
+} from '../../support/deployments/shop.js';
 import {
   countsCrash,
   countsCrashNow,
   openWithBrokenMail,
   PORT,
   WITH_KEY,
-} from '../../unit/deployments/situations.js';
-import { database, file, StateShop } from '../../unit/deployments/state-shop.js';
+} from '../../support/deployments/situations.js';
+import { database, file, StateShop } from '../../support/deployments/state-shop.js';
+import t from '../../support/exact-tap.js';
 
 t.test('9: a service of which only the settings have changed keeps its instances', async (t) => {
   const shop = await StateShop.open(release('v1'));

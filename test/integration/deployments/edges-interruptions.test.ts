@@ -1,12 +1,12 @@
 /**
  * The rare cases of the rules 16 to 23, 32 and 33 of docs/reference/deployment-rules.md.
- * unit/deployments/rules.test.ts has the main case of each row.
+ * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
-import t from '../../exact-tap.js';
-import { allAt, PRUNE, release, runs, scheduled, UPDATE } from '../../unit/deployments/shop.js';
-import { openInRollback, openStuck, PORT, STUCK } from '../../unit/deployments/situations.js';
-import { database, file, StateShop } from '../../unit/deployments/state-shop.js';
+import { allAt, PRUNE, release, runs, scheduled, UPDATE } from '../../support/deployments/shop.js';
+import { openInRollback, openStuck, PORT, STUCK } from '../../support/deployments/situations.js';
+import { database, file, StateShop } from '../../support/deployments/state-shop.js';
+import t from '../../support/exact-tap.js';
 
 t.test('16: a file joins even if its pruned service has already stopped', async (t) => {
   const shop = await StateShop.open(file({ old: runs('v1', PORT) }));

@@ -1,11 +1,10 @@
 /**
  * The rare cases of the rules 24 to 31, and of the history, of docs/reference/deployment-rules.md.
- * unit/deployments/rules.test.ts has the main case of each row.
+ * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
 import { listRollbackTargets } from '../../../src/model/deployment.js';
 import { scheduleId } from '../../../src/model/ids.js';
-import t from '../../exact-tap.js';
 import {
   allAt,
   DATA,
@@ -15,9 +14,10 @@ import {
   runs,
   SHOP,
   scheduled,
-} from '../../unit/deployments/shop.js';
-import { database, file, StateShop } from '../../unit/deployments/state-shop.js';
-import { callerOf } from '../../unit/services/helpers.js';
+} from '../../support/deployments/shop.js';
+import { database, file, StateShop } from '../../support/deployments/state-shop.js';
+import t from '../../support/exact-tap.js';
+import { callerOf } from '../../support/services/service-cluster.js';
 
 const secrets = ['KEY'];
 const HOUR = 3_600_000;

@@ -4,7 +4,6 @@ import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import type { Schedule } from '../../../src/model/schedule.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
 import {
   allAt,
   DATA,
@@ -16,7 +15,8 @@ import {
   Shop,
   scheduled,
   UPDATE,
-} from '../../unit/deployments/shop.js';
+} from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
 
 const USES_KEY = { secrets: ['KEY'] };
 const crashesAfter = (name: string): ServiceDefinition => runs('crash', { dependsOn: [name] });

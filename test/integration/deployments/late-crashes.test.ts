@@ -1,9 +1,17 @@
 /** The web server has completed its rollout, and crashes while the deployment is still going on. */
 
 import type { Manifest } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { allAt, DATA, keptOf, release, runs, Shop, UPDATE } from '../../unit/deployments/shop.js';
-import { firstIdOf } from '../../unit/services/helpers.js';
+import {
+  allAt,
+  DATA,
+  keptOf,
+  release,
+  runs,
+  Shop,
+  UPDATE,
+} from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { firstIdOf } from '../../support/services/service-cluster.js';
 
 /** The worker's rollout takes a minute. */
 const slowly = (program: string, services: Manifest['services'] = {}) =>

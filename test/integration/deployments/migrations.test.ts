@@ -2,9 +2,17 @@
 
 import { must } from '../../../src/model/util/invariant.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { allAt, DATA, MIGRATES, release, runs, SHOP, Shop } from '../../unit/deployments/shop.js';
-import { callerOf } from '../../unit/services/helpers.js';
+import {
+  allAt,
+  DATA,
+  MIGRATES,
+  release,
+  runs,
+  SHOP,
+  Shop,
+} from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { callerOf } from '../../support/services/service-cluster.js';
 
 const file = (worker: ServiceDefinition, web: ServiceDefinition = MIGRATES) =>
   release('v2', { web: runs('v2', web), worker: runs('v2', worker) });

@@ -11,9 +11,9 @@ import { nodeId } from '../../../src/model/ids.js';
 import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.js';
 import { must } from '../../../src/model/util/invariant.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import t from '../../exact-tap.js';
-import { DATA, runs, Shop, UPDATE } from '../../unit/deployments/shop.js';
-import { callerOf } from '../../unit/services/helpers.js';
+import { DATA, runs, Shop, UPDATE } from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { callerOf } from '../../support/services/service-cluster.js';
 
 const SHORT = { ...UPDATE, healthyDeadline: 2000, progressDeadline: 6000 };
 

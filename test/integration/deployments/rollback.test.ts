@@ -4,7 +4,6 @@ import { toWallTime } from '../../../src/model/dates.js';
 import { getVersion } from '../../../src/model/service.js';
 import { must } from '../../../src/model/util/invariant.js';
 import type { Manifest } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
 import {
   allAt,
   DATA,
@@ -16,8 +15,9 @@ import {
   SHOP,
   Shop,
   scheduled,
-} from '../../unit/deployments/shop.js';
-import { callerOf } from '../../unit/services/helpers.js';
+} from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { callerOf } from '../../support/services/service-cluster.js';
 
 const WEB = { params: { id: 'shop.web' } };
 const REPORT = { params: { id: 'shop.report' } };

@@ -6,9 +6,9 @@ import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
 import { scheduleId } from '../../../src/model/ids.js';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type { Remains } from '../../../storage/salvage.js';
-import t from '../../exact-tap.js';
-import { PRUNE, release, runs, Shop } from '../../unit/deployments/shop.js';
-import { VirtualCluster } from '../../unit/manager/helpers.js';
+import { PRUNE, release, runs, Shop } from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { VirtualCluster } from '../../support/manager/virtual-cluster.js';
 
 /** The disk of a leader whose unfinished deployment will prune the schedule `shop.report`. */
 async function readDisk() {

@@ -1,8 +1,8 @@
 /** A deployment holds back a schedule whose handler it changes. */
 
 import type { Manifest } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { MIGRATES, runs, Shop } from '../../unit/deployments/shop.js';
+import { MIGRATES, runs, Shop } from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
 
 const handler = (name: string, input = 1) => ({ run: { type: 'handler' as const, name, input } });
 const PROGRAM = { run: { type: 'exec' as const, argv: ['report'] } };

@@ -1,7 +1,7 @@
 /** `services rollback` after a fix has superseded a version that had served on one instance. */
 
-import t from '../../exact-tap.js';
-import { runs, Shop, UPDATE } from '../../unit/deployments/shop.js';
+import { runs, Shop, UPDATE } from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
 
 const file = (program: string, fields = {}) => ({
   services: {

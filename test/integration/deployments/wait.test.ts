@@ -3,9 +3,9 @@
 import { waitForDeployment } from '../../../src/client/services/deployment.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { DeploymentView } from '../../../src/protocol/schemas/deployments.js';
-import t from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
-import { release, runs, Shop } from '../../unit/deployments/shop.js';
+import { release, runs, Shop } from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
+import { ManualClock } from '../../support/manual-clock.js';
 
 /** Waits for two seconds, and gets these responses in turn. The last response is repeated. */
 async function waitWith(...responses: (DeploymentView | Error)[]): Promise<DeploymentView> {

@@ -1,8 +1,8 @@
 /** Which services wait for a migration, and that no wait keeps a good file from being deployed. */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { MIGRATES, PRUNE, runs, Shop, UPDATE } from '../../unit/deployments/shop.js';
+import { MIGRATES, PRUNE, runs, Shop, UPDATE } from '../../support/deployments/shop.js';
+import t from '../../support/exact-tap.js';
 
 const container = (image: string, fields: ServiceDefinition = {}): ServiceDefinition => ({
   image,

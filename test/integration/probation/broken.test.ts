@@ -2,8 +2,7 @@
 
 import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
 import { batched } from '../../../src/worker/executors/handler/batches/batched.js';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+import t from '../../support/exact-tap.js';
 import {
   type Fleet,
   type FleetOptions,
@@ -12,7 +11,8 @@ import {
   openFleet,
   throws,
   works,
-} from '../../unit/probation/fleet.js';
+} from '../../support/probation/fleet.js';
+import { slow } from '../../support/slow.js';
 
 const SITUATIONS: Record<
   string,

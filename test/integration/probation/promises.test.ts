@@ -3,9 +3,9 @@
 import { z } from 'zod';
 import { hasFailedOnNew } from '../../../src/model/services/probation.js';
 import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
-import { type Fleet, MAILERS, openFleet, throws, works } from '../../unit/probation/fleet.js';
+import t from '../../support/exact-tap.js';
+import { type Fleet, MAILERS, openFleet, throws, works } from '../../support/probation/fleet.js';
+import { slow } from '../../support/slow.js';
 
 const OFF = { update: { probation: false } };
 /** Two replicas need `minHealthyTime` each, and a moment to start and to stop. */

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { hashString } from '../../../src/cluster/state/util/id-hash.js';
 import { must } from '../../../src/model/util/invariant.js';
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import t, { type Test } from '../../exact-tap.js';
-import { type Fleet, type FleetOptions, openFleet, throws } from '../../unit/probation/fleet.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { type Fleet, type FleetOptions, openFleet, throws } from '../../support/probation/fleet.js';
 
 type Shape = (code: () => unknown, context: HandlerContext) => unknown;
 

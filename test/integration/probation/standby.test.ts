@@ -3,15 +3,15 @@ import { z } from 'zod';
 import { findOutgoingSubmitter } from '../../../src/cluster/queries/services/standby-workers.js';
 import type { Handlers } from '../../../src/protocol/handlers.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t, { type Test } from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import {
   type Fleet,
   type FleetOptions,
   openFleet,
   throws,
   works,
-} from '../../unit/probation/fleet.js';
+} from '../../support/probation/fleet.js';
+import { slow } from '../../support/slow.js';
 
 const QUICK = { update: { minHealthyTime: 500 } };
 const WORKS = { mail: works };

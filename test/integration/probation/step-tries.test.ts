@@ -2,8 +2,8 @@
 
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
 import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
-import t, { type Test } from '../../exact-tap.js';
-import { openFleet } from '../../unit/probation/fleet.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { openFleet } from '../../support/probation/fleet.js';
 
 /** Runs one task, whose step always fails on version 2. Returns the version of each try. */
 async function listTries(t: Test, maxAttempts: number, isFinal = (_tries: number) => false) {

@@ -1,9 +1,15 @@
 /** Probation of handlers with steps (docs/reference/probation-rules.md). */
 
 import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.js';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
-import { type Fleet, getVerdictMs, openFleet, throws, works } from '../../unit/probation/fleet.js';
+import t from '../../support/exact-tap.js';
+import {
+  type Fleet,
+  getVerdictMs,
+  openFleet,
+  throws,
+  works,
+} from '../../support/probation/fleet.js';
+import { slow } from '../../support/slow.js';
 
 interface OrderOptions {
   readonly step?: StepOptions;

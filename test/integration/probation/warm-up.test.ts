@@ -1,8 +1,7 @@
 /** A cold process is not a bad version (docs/reference/probation-rules.md). */
 
-import t, { type Test } from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
-import { slow } from '../../slow.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
 import {
   type Fleet,
   type FleetOptions,
@@ -10,7 +9,8 @@ import {
   openFleet,
   throws,
   works,
-} from '../../unit/probation/fleet.js';
+} from '../../support/probation/fleet.js';
+import { slow } from '../../support/slow.js';
 
 /** Calls on the new version fail for `coldMs` after its first call, and then run `mail`. */
 async function openColdFleet(

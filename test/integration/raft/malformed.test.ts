@@ -14,11 +14,11 @@ import {
   type RaftInit,
   type RaftOptions,
 } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { getNumbers } from '../../model/core.js';
-import { change, configurationOf, ids, target } from '../../unit/raft/membership-helpers.js';
-import { entry, OPTIONS, text } from '../../unit/raft/network.js';
-import { initOf, Solo } from '../../unit/raft/solo.js';
+import { getNumbers } from '../../simulation/model-check/core.js';
+import t from '../../support/exact-tap.js';
+import { change, configurationOf, ids, target } from '../../support/raft/membership-helpers.js';
+import { entry, OPTIONS, text } from '../../support/raft/network.js';
+import { initOf, Solo } from '../../support/raft/solo.js';
 
 /** A valid message of each type, from another member to server 1. */
 const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } = {

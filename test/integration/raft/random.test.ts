@@ -8,7 +8,7 @@
  */
 
 import type { RaftOptions } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   Network,
   type NetworkSettings,
@@ -16,7 +16,7 @@ import {
   type Server,
   sid,
   voters,
-} from '../../unit/raft/network.js';
+} from '../../support/raft/network.js';
 
 const ELECTION_TICKS = 6;
 const SMALL_LIMITS: Partial<RaftOptions> = {

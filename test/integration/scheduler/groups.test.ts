@@ -2,7 +2,7 @@
  * How the groups of one queue take turns. A group that had no waiting task gets the next free slot,
  * but groups with a backlog do not starve. The group '' stands for tasks without a group.
  */
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
 

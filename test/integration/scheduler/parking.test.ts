@@ -13,14 +13,14 @@ import type { Constraint } from '../../../src/model/task.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import { TaskOrder } from '../../../src/scheduler/order/order.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import t from '../../exact-tap.js';
-import { checkNothingCanStart } from '../../sim/checkers/placement.js';
-import { slow } from '../../slow.js';
+import { checkNothingCanStart } from '../../simulation/checkers/placement.js';
+import { bare, item, register, submit } from '../../support/cluster/replicas.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { gpuNode, loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
 import { createBacklog, runUnrelated } from '../../support/scheduler/cost.js';
 import { seededRandom } from '../../support/seeded-random.js';
-import { bare, item, register, submit } from '../../unit/cluster/helpers.js';
+import { slow } from '../../support/slow.js';
 
 const build = await loadBuild(packageRoot());
 const labelIn = (label: string, ...values: string[]): Constraint[] => [

@@ -6,9 +6,9 @@ import { transformSync } from 'esbuild';
 import { z } from 'zod';
 import * as quorate from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { createGate } from '../../unit/sdk/contract.js';
+import { createGate } from '../../support/sdk/contract.js';
 
 const { batched, NonRetryableError, PostponeError, RetryAfterError } = quorate;
 

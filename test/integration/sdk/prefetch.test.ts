@@ -4,7 +4,7 @@
  */
 import { PostponeError } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 
 /** The most tasks that a worker with one slot prefetches. */
 const MAX_PREFETCHED = 16;

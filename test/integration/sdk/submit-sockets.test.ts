@@ -7,10 +7,10 @@ import { QuorateClient } from '../../../src/client/index.js';
 import { SubmitTransport } from '../../../src/client/transport/submit-socket.js';
 import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
 import { systemClock } from '../../../src/shared/clock.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
+import { serve } from '../../support/manager/http-helpers.js';
+import { startTlsCluster } from '../../support/manager/in-process-cluster.js';
 import { waitUntil } from '../../support/wait.js';
-import { serve } from '../../unit/manager/http-helpers.js';
-import { startTlsCluster } from '../../unit/manager/in-process.js';
 
 const REQUEST_CHANNEL = 'http.client.request.start';
 

@@ -12,9 +12,9 @@
  * - `split(n)` submits a workflow that sums the numbers from 0 to n - 1.
  */
 import { TaskFailedError, type WorkflowTask } from '../../../src/index.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
-import { START, start } from '../../unit/sdk/workflow-cluster.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
+import { START, start } from '../../support/sdk/workflow-cluster.js';
 
 const work = { type: 'handler', name: 'work' } as const;
 

@@ -9,8 +9,8 @@
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
 type Services = Record<string, ServiceDefinition>;
 

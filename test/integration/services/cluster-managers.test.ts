@@ -5,8 +5,8 @@
  * submits a definition, and `deploy` also waits until the service is ready.
  */
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { idsOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { idsOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
 const VARIABLE = '${cluster.managers}';
 const MOVED = 'https://new1:7101,https://new2:7101';

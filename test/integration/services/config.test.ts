@@ -10,8 +10,8 @@ import { assignmentBytes } from '../../../src/manager/leadership/assignments/upd
 import { formatDifference } from '../../../src/model/text/differences.js';
 import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
 const web = (port = 8080): ServiceDefinition => ({ ports: [{ name: 'http', static: port }] });
 

@@ -13,10 +13,14 @@ import { nodeId, revision } from '../../../src/model/ids.js';
 import type { Service } from '../../../src/model/service.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
-import { succeeded } from '../../unit/manager/helpers.js';
-import { type FakeWorker, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { succeeded } from '../../support/manager/virtual-cluster.js';
+import {
+  type FakeWorker,
+  nodesOf,
+  ServiceCluster,
+} from '../../support/services/service-cluster.js';
+import { slow } from '../../support/slow.js';
 
 t.test("a dead node's instances start elsewhere within 12 s", async (t) => {
   const cluster = await ServiceCluster.withWorkers(3);

@@ -1,6 +1,6 @@
 /** Which failures of instances count towards the alert `serviceCrashLooping`. */
-import t from '../../exact-tap.js';
-import { ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { ServiceCluster } from '../../support/services/service-cluster.js';
 
 type Fault = (cluster: ServiceCluster) => Promise<void>;
 

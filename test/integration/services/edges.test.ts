@@ -18,8 +18,13 @@ import type { Instance, Service, ServiceVersion } from '../../../src/model/servi
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { systemClock } from '../../../src/shared/clock.js';
-import t from '../../exact-tap.js';
-import { type FakeWorker, idsOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import {
+  type FakeWorker,
+  idsOf,
+  nodesOf,
+  ServiceCluster,
+} from '../../support/services/service-cluster.js';
 
 const DATA = { source: '/srv/db', target: '/data' };
 const WRITER = { image: 'db', mounts: [DATA] };

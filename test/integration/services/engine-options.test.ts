@@ -4,8 +4,8 @@ import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/en
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
 const OPTIONS = {
   privileged: true,

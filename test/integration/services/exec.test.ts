@@ -11,8 +11,8 @@ import { EXEC_CHUNK_BYTES, EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../../sr
 import type { ExecStep } from '../../../src/protocol/schemas/exec.js';
 import type { CommandOutput, CommandStarter } from '../../../src/worker/executors/command.js';
 import { ExecSessions } from '../../../src/worker/services/exec-sessions.js';
-import t from '../../exact-tap.js';
-import { callerOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
 /** Deploys the service db, and connects the leader to a worker's real `ExecSessions`. */
 async function open({ isAllowed = true } = {}) {

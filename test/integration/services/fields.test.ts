@@ -2,8 +2,8 @@
 import { pickSettings } from '../../../src/cluster/commands/services/services.js';
 import { DEFAULT_UPDATE } from '../../../src/model/service.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { ServiceCluster } from '../../support/services/service-cluster.js';
 
 /** Each field has a value other than its default. A new field will not compile until it is here. */
 const VALUES: Required<ServiceDefinition> = {

@@ -5,8 +5,8 @@
  */
 
 import type { NodeId } from '../../../src/model/ids.js';
-import t from '../../exact-tap.js';
-import { type FakeWorker, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { type FakeWorker, ServiceCluster } from '../../support/services/service-cluster.js';
 
 /**
  * Deploys one instance. `id` is the instance, `host` is the node that it runs on, and `node` is the

@@ -27,10 +27,10 @@ import {
   type InstanceLaunch,
 } from '../../../src/worker/services/instance.js';
 import { chooseBindAddress, PortPool } from '../../../src/worker/services/ports.js';
-import t from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
-import { freePort } from '../../unit/manager/process-helpers.js';
-import { assignment } from '../../unit/worker/helpers.js';
+import t from '../../support/exact-tap.js';
+import { freePort } from '../../support/manager/process-helpers.js';
+import { ManualClock } from '../../support/manual-clock.js';
+import { assignment } from '../../support/worker/helpers.js';
 
 const DIGEST = `sha256:${'a'.repeat(64)}`;
 /** The arguments of a stop: the time between signal and kill, and a limit on `shutdownDelay`. */

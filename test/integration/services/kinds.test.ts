@@ -2,9 +2,9 @@
  * A task is of one kind, such as a job, a workflow or an instance of a service. The limits, lists
  * and figures of queues count only jobs.
  */
-import t from '../../exact-tap.js';
-import { checkInvariants } from '../../invariants.js';
-import { callerOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import { checkInvariants } from '../../support/invariants/state.js';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
 const run = { type: 'handler', name: 'work' } as const;
 const NO_TASKS = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };

@@ -6,8 +6,13 @@
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { firstIdOf, idsOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import {
+  firstIdOf,
+  idsOf,
+  nodesOf,
+  ServiceCluster,
+} from '../../support/services/service-cluster.js';
 
 const inZone = (...values: string[]): ServiceDefinition => ({
   image: 'web',

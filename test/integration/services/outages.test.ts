@@ -9,14 +9,14 @@
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   type FakeWorker,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../unit/services/helpers.js';
+} from '../../support/services/service-cluster.js';
 
 /**
  * A *surge* starts a replacement before the old instance stops. A writer of a mount cannot surge.

@@ -9,8 +9,13 @@
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
-import { callerOf, idsOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+import t from '../../support/exact-tap.js';
+import {
+  callerOf,
+  idsOf,
+  nodesOf,
+  ServiceCluster,
+} from '../../support/services/service-cluster.js';
 
 const web = (port = 8080): ServiceDefinition => ({
   ports: [{ name: 'http', static: port }],

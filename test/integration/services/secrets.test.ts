@@ -13,14 +13,14 @@ import { withSecrets } from '../../../src/manager/leadership/assignments/secrets
 import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/task.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   callerOf,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../unit/services/helpers.js';
+} from '../../support/services/service-cluster.js';
 
 const API = 'shop.api';
 const named = (id: string) => ({ params: { id }, body: {} });

@@ -12,9 +12,9 @@
 
 import { deepStrictEqual } from 'node:assert';
 import type { SnapshotReader } from '../../../storage/storage.js';
-import t from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
-import { SimDisk } from '../../sim/disk.js';
+import t from '../../support/exact-tap.js';
+import { ManualClock } from '../../support/manual-clock.js';
+import { SimDisk } from '../../support/simulated/disk.js';
 import {
   batch,
   chunksOf,
@@ -24,9 +24,9 @@ import {
   run,
   seeded,
   state,
-} from '../../unit/storage/helpers.js';
-import { picture } from '../../unit/storage/model.js';
-import { openStorage, runClock, settled, writeBatch } from '../../unit/storage/sim-helpers.js';
+} from '../../support/storage/builders.js';
+import { picture } from '../../support/storage/reference-model.js';
+import { openStorage, runClock, settled, writeBatch } from '../../support/storage/sim-helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

@@ -16,9 +16,9 @@ import { deepStrictEqual } from 'node:assert';
 import { isDeepStrictEqual } from 'node:util';
 import { decodePosition } from '../../../storage/position.js';
 import type { Storage, StorageError } from '../../../storage/storage.js';
-import t, { type Test } from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
-import { SimDisk } from '../../sim/disk.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { ManualClock } from '../../support/manual-clock.js';
+import { SimDisk } from '../../support/simulated/disk.js';
 import {
   batch,
   hard,
@@ -30,9 +30,9 @@ import {
   seeded,
   show,
   state,
-} from '../../unit/storage/helpers.js';
-import { draw, Model, picture } from '../../unit/storage/model.js';
-import { openStorage, runClock, settled, writeBatch } from '../../unit/storage/sim-helpers.js';
+} from '../../support/storage/builders.js';
+import { draw, Model, picture } from '../../support/storage/reference-model.js';
+import { openStorage, runClock, settled, writeBatch } from '../../support/storage/sim-helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

@@ -20,7 +20,7 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { parseBatch, readLog } from '../../../storage/leveldb/log.js';
 import { readLastWrite } from '../../../storage/torn-tails.js';
 import { isLinux } from '../../../system/platform.js';
-import t, { type Test } from '../../exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import {
   batch,
   CONFIGURATION,
@@ -29,7 +29,7 @@ import {
   OPTIONS,
   run,
   seeded,
-} from '../../unit/storage/helpers.js';
+} from '../../support/storage/builders.js';
 
 const random = seeded(1);
 const noise = (length: number): Buffer => Buffer.from(new Uint8Array(length).map(random.uint32));

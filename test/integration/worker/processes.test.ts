@@ -9,15 +9,15 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { getDefaultSlots } from '../../../src/worker/create-handlers.js';
 import { createOutcome, finishedAttempt } from '../../../src/worker/executors/executor.js';
-import { isAlive } from '../../e2e/cluster.js';
-import t from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
-import { settle } from '../../manual-clock.js';
-import { slow } from '../../slow.js';
+import { isAlive } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
+import { settle } from '../../support/manual-clock.js';
 import { NEEDS_PYTHON } from '../../support/python.js';
+import { slow } from '../../support/slow.js';
 import { waitFor } from '../../support/wait.js';
-import { assignment, handler, started } from '../../unit/worker/helpers.js';
-import { open, TASKS } from '../../unit/worker/process-pool.js';
+import { assignment, handler, started } from '../../support/worker/helpers.js';
+import { open, TASKS } from '../../support/worker/process-pool.js';
 
 t.test('inputs and results keep their values', NEEDS_PYTHON, async (t) => {
   const { value, run, getPid } = open(t);

@@ -1,7 +1,7 @@
 /** Random situations with failing tasks, played in virtual time on the real state and scheduler. */
 import { Heap } from '../../../src/cluster/state/util/heap.js';
 import type { Command } from '../../../src/model/command.js';
-import { SimRandom } from '../../sim/random.js';
+import { SimRandom } from '../simulated/random.js';
 import { type Build, ReplayCluster } from './cluster.js';
 
 export const FAMILIES = [

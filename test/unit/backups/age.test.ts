@@ -9,7 +9,7 @@ import {
   toRecipient,
 } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 const { text, publicKey } = createRecoveryKey();
 const RECIPIENT = toRecipient(publicKey);

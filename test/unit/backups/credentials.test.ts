@@ -2,7 +2,7 @@
 import { readStoreCredentials } from '../../../src/backups/credentials.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
 import { SetBackupStoreBodySchema } from '../../../src/protocol/backups/store-schemas.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 t.test('a malformed variable is named, and its value is not shown', async (t) => {
   const env = { AWS_ACCESS_KEY_ID: 'hunter1', AWS_SECRET_ACCESS_KEY: 'hunter2' };

@@ -2,10 +2,10 @@
 import { makePlan } from '../../../src/installer/plan/make-plan.js';
 import { EMPTY_PLAN } from '../../../src/installer/plan/plan.js';
 import { type RunContext, StepRunner } from '../../../src/installer/steps.js';
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
-import { VirtualCluster, type VirtualManager } from '../manager/helpers.js';
-import { NEW, toSituation } from './cluster-story.js';
+import t from '../../support/exact-tap.js';
+import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.js';
+import { containing } from '../../support/pattern.js';
+import { NEW, toSituation } from '../installer/cluster-story.js';
 
 const BEGUN = 'the restart has begun';
 

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { COMMANDS } from '../../../src/cli/commands.js';
 import { complete } from '../../../src/cli/complete.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 /** The words that Tab offers at the end of `line`. `:files` tells the shell to offer file names. */
 const wordsFor = async (line: string): Promise<string[]> =>

@@ -6,7 +6,7 @@ import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { taskId } from '../../../src/model/ids.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
 import { EXIT } from '../../../src/terminal/exit.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const text = readFileSync(join(packageRoot(), 'docs/reference/cli.md'), 'utf8');

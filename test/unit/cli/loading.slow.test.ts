@@ -10,7 +10,7 @@ import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { overview } from '../../../src/cli/commands.js';
 import { program } from '../../../src/cli/program.js';
-import t, { type Test } from '../../exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const root = packageRoot();

@@ -8,7 +8,7 @@ import { QuorateError } from '../../../src/protocol/errors.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
 import { UsageError } from '../../../src/terminal/exit.js';
 import { createTestCluster } from '../../../src/testing/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 const VALUES = [
   ...['9007199254740993', '-9007199254740993', '9'.repeat(400), '1e308', '1e999', '.nan', '-0'],

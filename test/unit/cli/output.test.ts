@@ -27,7 +27,7 @@ import {
 } from '../../../src/protocol/schemas/tasks.js';
 import { formatError } from '../../../src/terminal/exit.js';
 import { formatCount, formatDuration } from '../../../src/terminal/output.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 

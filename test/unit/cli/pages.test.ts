@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import type { Command } from 'commander';
 import { program } from '../../../src/cli/program.js';
 import { routes } from '../../../src/protocol/routes.js';
-import { DOC_PAGES } from '../../doc-pages.js';
-import t from '../../exact-tap.js';
+import { DOC_PAGES } from '../../support/doc-pages.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const root = packageRoot();

@@ -6,7 +6,7 @@ import { complete } from '../../../src/cli/complete.js';
 import { listSettings } from '../../../src/cli/lib/config/configuration.js';
 import { program } from '../../../src/cli/program.js';
 import { MAIN_FLAGS } from '../../../src/cli/short-help.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 process.env['XDG_CONFIG_HOME'] = devNull;
 

@@ -8,7 +8,7 @@ import { program } from '../../../src/cli/program.js';
 import { Client } from '../../../src/client/client.js';
 import { QuorateClient } from '../../../src/client/quorate-client.js';
 import * as table from '../../e2e/cli/slip-table.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 /** The names that need a row, for a comparison with the rows. */

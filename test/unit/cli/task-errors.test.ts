@@ -5,7 +5,7 @@ import { UNDO_FAILED } from '../../../src/model/steps/undo.js';
 import { RECORD_LOST } from '../../../src/model/task.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
 import { CLI_CODES } from '../../../src/terminal/exit.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');

@@ -12,10 +12,10 @@ import { createHttpTransport, QuorateClient } from '../../../src/client/index.js
 import { Managers } from '../../../src/client/managers/find-leader.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { Worker } from '../../../src/worker/index.js';
-import t from '../../exact-tap.js';
-import { ManualClock, settle } from '../../manual-clock.js';
+import { FakeCluster, refusal } from '../../support/client/fake-cluster.js';
+import t from '../../support/exact-tap.js';
+import { ManualClock, settle } from '../../support/manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
-import { FakeCluster, refusal } from './fake-cluster.js';
 import { run, setUp, track } from './helpers.js';
 
 t.test(

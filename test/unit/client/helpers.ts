@@ -1,9 +1,9 @@
 /** A client of a fake cluster, whose clock moves only when the test moves it. */
 
 import { QuorateClient } from '../../../src/client/index.js';
-import { ManualClock } from '../../manual-clock.js';
+import { FakeCluster } from '../../support/client/fake-cluster.js';
+import { ManualClock } from '../../support/manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
-import { FakeCluster } from './fake-cluster.js';
 
 export const run = { type: 'exec' as const, argv: ['true'] };
 

@@ -3,7 +3,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import type { Test } from '../../exact-tap.js';
+import type { Test } from '../../support/exact-tap.js';
 
 /** Only guards against hangs. It is long enough for a slow machine. */
 export const PATIENCE_MS = 90_000;

@@ -1,5 +1,5 @@
 import { createList } from '../../../src/client/list.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 /** A list of four pages. `seen.requests` counts the pages that have been read. */
 function setUp(options: Parameters<typeof createList<string[], string>>[2] = {}) {

@@ -2,9 +2,9 @@
 import { QuorateClient } from '../../../src/client/index.js';
 import { errorToProblem, WrongTermError } from '../../../src/protocol/errors.js';
 import type { Transport } from '../../../src/protocol/transport.js';
-import t from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
-import { FakeCluster, type Interceptor } from './fake-cluster.js';
+import { FakeCluster, type Interceptor } from '../../support/client/fake-cluster.js';
+import t from '../../support/exact-tap.js';
+import { ManualClock } from '../../support/manual-clock.js';
 import { track } from './helpers.js';
 
 type Answer = ReturnType<Interceptor>;

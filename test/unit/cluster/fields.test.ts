@@ -23,7 +23,7 @@ import {
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
 } from '../../../src/model/task.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 for (const table of [
   TASK_OPTIONS,
@@ -49,7 +49,9 @@ Object.assign(REQUEST_ROWS, {
 });
 
 // Imported only now, because some modules copy the tables when they load.
-const { Cluster, handler, readInline, register, submit } = await import('./helpers.js');
+const { Cluster, handler, readInline, register, submit } = await import(
+  '../../support/cluster/replicas.js'
+);
 const { readTexts } = await import('../../../src/cluster/state/tasks/inputs-on-disk.js');
 const { withOptions } = await import('../../../src/model/tasks/spec.js');
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');

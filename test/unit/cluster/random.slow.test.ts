@@ -19,9 +19,16 @@ import {
 } from '../../../src/model/ids.js';
 import { FINISHED, type Task } from '../../../src/model/task.js';
 import { fromTemplate } from '../../../src/model/workflow.js';
-import t from '../../exact-tap.js';
-import { plan } from '../../plan.js';
-import { changesIn, handler, item, Replica, register, submit } from './helpers.js';
+import {
+  changesIn,
+  handler,
+  item,
+  Replica,
+  register,
+  submit,
+} from '../../support/cluster/replicas.js';
+import t from '../../support/exact-tap.js';
+import { plan } from '../../support/scheduler/plan.js';
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];

@@ -9,7 +9,7 @@ import { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 t.test(

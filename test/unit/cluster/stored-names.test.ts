@@ -12,7 +12,7 @@ import { APPENDED_KINDS } from '../../../src/model/steps/history.js';
 import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/task.js';
 import { TASK_KINDS } from '../../../src/model/tasks/kind.js';
 import type { Rule } from '../../../src/model/versions.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 interface StoredNames {
   readonly list: readonly string[];

@@ -13,8 +13,8 @@ import {
   encodeMessage,
   type Message,
 } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { entry, ix, sid, tm } from './network.js';
+import t from '../../support/exact-tap.js';
+import { entry, ix, sid, tm } from '../../support/raft/network.js';
 
 // Generators of random values. Numbers are small, large, or at the edges of 32 and 53 bits.
 const number = fc.oneof(

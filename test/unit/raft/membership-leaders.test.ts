@@ -15,7 +15,7 @@
  */
 
 import { isVoter, UNKNOWN_CLUSTER } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   appendEntries,
   change,
@@ -25,9 +25,9 @@ import {
   ids,
   joint,
   withLearner,
-} from './membership-helpers.js';
-import { ix, Network, sid, tm, voters } from './network.js';
-import { initOf, Solo } from './solo.js';
+} from '../../support/raft/membership-helpers.js';
+import { ix, Network, sid, tm, voters } from '../../support/raft/network.js';
+import { initOf, Solo } from '../../support/raft/solo.js';
 
 t.test("A34 at most one of two leaders' competing changes is committed", (t) => {
   // The first leader is cut off, and appends a change. The second leader knows nothing of that

@@ -22,7 +22,7 @@ import {
   Raft,
   UNKNOWN_CLUSTER,
 } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   appendEntries,
   change,
@@ -32,9 +32,9 @@ import {
   ids,
   joint,
   withLearner,
-} from './membership-helpers.js';
-import { entry, ix, Network, OPTIONS, text, tm, voters } from './network.js';
-import { initOf, Solo } from './solo.js';
+} from '../../support/raft/membership-helpers.js';
+import { entry, ix, Network, OPTIONS, text, tm, voters } from '../../support/raft/network.js';
+import { initOf, Solo } from '../../support/raft/solo.js';
 
 t.test(
   '6 truncating the log restores the previous configuration, on a former leader and on a follower (R6)',

@@ -16,7 +16,7 @@
  */
 
 import { isVoter } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   appendEntries,
   change,
@@ -26,9 +26,9 @@ import {
   ids,
   joint,
   withLearner,
-} from './membership-helpers.js';
-import { Network, OPTIONS, sid, text, voters } from './network.js';
-import { Solo } from './solo.js';
+} from '../../support/raft/membership-helpers.js';
+import { Network, OPTIONS, sid, text, voters } from '../../support/raft/network.js';
+import { Solo } from '../../support/raft/solo.js';
 
 t.test(
   '6 a configuration is in effect as soon as it is appended, on the leader and on a follower (A35)',

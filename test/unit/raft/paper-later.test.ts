@@ -12,9 +12,9 @@
  */
 
 import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
-import { initOf, Solo } from './solo.js';
+import t from '../../support/exact-tap.js';
+import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from '../../support/raft/network.js';
+import { initOf, Solo } from '../../support/raft/solo.js';
 
 t.test(
   '6 (end) a vote request is ignored within the minimum election timeout of hearing from a leader',

@@ -11,10 +11,10 @@
  * messages in transit, and a server's `machine` has the applied entries.
  */
 
-import t from '../../exact-tap.js';
-import { getNumbers } from '../../model/core.js';
-import { getText, Network, OPTIONS, sid, text } from './network.js';
-import { Solo } from './solo.js';
+import { getNumbers } from '../../simulation/model-check/core.js';
+import t from '../../support/exact-tap.js';
+import { getText, Network, OPTIONS, sid, text } from '../../support/raft/network.js';
+import { Solo } from '../../support/raft/solo.js';
 
 t.test('5.1 servers start as followers, and stay followers while they hear from a leader', (t) => {
   const solo = new Solo();

@@ -9,7 +9,7 @@
  */
 
 import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 import {
   appendEntries,
   configurationEntry,
@@ -17,9 +17,9 @@ import {
   ELECTION_TICKS,
   ids,
   joint,
-} from './membership-helpers.js';
-import { Network, Prng, sid, voters } from './network.js';
-import { Solo } from './solo.js';
+} from '../../support/raft/membership-helpers.js';
+import { Network, Prng, sid, voters } from '../../support/raft/network.js';
+import { Solo } from '../../support/raft/solo.js';
 
 type Membership = readonly [voters: readonly number[], learners: readonly number[]];
 

@@ -13,9 +13,9 @@
 
 import { Raft, type RaftOptions } from '../../../raft/index.js';
 import { CONTEXT_SPACING } from '../../../raft/state.js';
-import t from '../../exact-tap.js';
-import { ix, Network, OPTIONS, Prng, tm } from './network.js';
-import { initOf, Solo, type SoloStart } from './solo.js';
+import t from '../../support/exact-tap.js';
+import { ix, Network, OPTIONS, Prng, tm } from '../../support/raft/network.js';
+import { initOf, Solo, type SoloStart } from '../../support/raft/solo.js';
 
 /** A server under repair, which may have acknowledged entries up to `index` and `term`. */
 function damagedSolo(start: SoloStart, { index, term }: { index: number; term: number }): Solo {

@@ -1,6 +1,6 @@
 /** An append that takes many election timeouts to arrive (docs/decisions/failover.md). */
-import t from '../../exact-tap.js';
-import { Network, OPTIONS, sid } from './network.js';
+import t from '../../support/exact-tap.js';
+import { Network, OPTIONS, sid } from '../../support/raft/network.js';
 
 const TRANSIT_TICKS = 5 * OPTIONS.electionTicks;
 

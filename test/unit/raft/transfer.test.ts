@@ -12,9 +12,9 @@
  */
 
 import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { Network, OPTIONS, sid, text } from './network.js';
-import { Solo } from './solo.js';
+import t from '../../support/exact-tap.js';
+import { Network, OPTIONS, sid, text } from '../../support/raft/network.js';
+import { Solo } from '../../support/raft/solo.js';
 
 const { electionTicks } = OPTIONS;
 /** Without `to`, the leader chooses its successor. */

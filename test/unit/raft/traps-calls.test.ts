@@ -20,11 +20,21 @@ import {
   MESSAGE_TYPES,
   Raft,
 } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { cloneRaft } from '../../model/clone.js';
-import { getNumbers } from '../../model/core.js';
-import { entry, getText, ix, Network, OPTIONS, Prng, sid, text, tm } from './network.js';
-import { initOf, Solo } from './solo.js';
+import { cloneRaft } from '../../simulation/model-check/clone.js';
+import { getNumbers } from '../../simulation/model-check/core.js';
+import t from '../../support/exact-tap.js';
+import {
+  entry,
+  getText,
+  ix,
+  Network,
+  OPTIONS,
+  Prng,
+  sid,
+  text,
+  tm,
+} from '../../support/raft/network.js';
+import { initOf, Solo } from '../../support/raft/solo.js';
 
 t.test('A44 no read is granted before the first commit of the term', (t) => {
   const solo = Solo.leading({ instantDisk: true }, { noopAcknowledged: false });

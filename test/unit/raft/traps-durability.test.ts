@@ -12,9 +12,19 @@
  */
 
 import { Raft } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { entry, getText, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
-import { initOf, Solo } from './solo.js';
+import t from '../../support/exact-tap.js';
+import {
+  entry,
+  getText,
+  ix,
+  Network,
+  OPTIONS,
+  sid,
+  text,
+  tm,
+  voters,
+} from '../../support/raft/network.js';
+import { initOf, Solo } from '../../support/raft/solo.js';
 
 t.test('A0 a candidate counts votes only once its own term and vote are durable', (t) => {
   const solo = new Solo();

@@ -21,10 +21,20 @@ import {
   createProgress,
 } from '../../../raft/progress.js';
 import { reachedByMajority } from '../../../raft/quorum.js';
-import t from '../../exact-tap.js';
-import { getIdentity } from '../../model/identity.js';
-import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, voters } from './network.js';
-import { Solo } from './solo.js';
+import { getIdentity } from '../../simulation/model-check/identity.js';
+import t from '../../support/exact-tap.js';
+import {
+  entry,
+  ix,
+  Network,
+  OPTIONS,
+  Prng,
+  sid,
+  text,
+  tm,
+  voters,
+} from '../../support/raft/network.js';
+import { Solo } from '../../support/raft/solo.js';
 
 t.test(
   'A24 figure 8: an entry of an older term on a majority is not committed, and may be overwritten',

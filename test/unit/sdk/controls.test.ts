@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Handlers, PostponeError, RetryAfterError } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const START = Date.parse('2030-01-01T00:00:00Z');

@@ -1,4 +1,7 @@
-/** Compactions of a real LevelDB. level.slow.test.ts explains the builders `hard` and `meta`. */
+/**
+ * Compactions of a real LevelDB. level-storage.slow.test.ts explains the builders `hard` and
+ * `meta`.
+ */
 
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
@@ -6,8 +9,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describeKey, END_KEY } from '../../../storage/keys.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
-import t, { type Test } from '../../exact-tap.js';
-import { batch, entry, hard, meta, OPTIONS } from './helpers.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { batch, entry, hard, meta, OPTIONS } from '../../support/storage/builders.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

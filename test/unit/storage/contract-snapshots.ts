@@ -7,7 +7,6 @@
 
 import { serverId } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
-import type { Check, Home } from './contract-types.js';
 import {
   batch,
   chunksOf,
@@ -20,7 +19,8 @@ import {
   state,
   text,
   writeRequest,
-} from './helpers.js';
+} from '../../support/storage/builders.js';
+import type { Check, Home } from './contract-types.js';
 
 export function snapshots(check: Check): void {
   /** Writes 50 entries of term 4, and a state at index 40 with `recordCount` + 2 records. */

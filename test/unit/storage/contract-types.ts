@@ -2,7 +2,7 @@
 
 import type { EngineOptions } from '../../../storage/recover.js';
 import type { Storage } from '../../../storage/storage.js';
-import type { Test } from '../../exact-tap.js';
+import type { Test } from '../../support/exact-tap.js';
 
 /** One data directory: opened, closed and opened again within a test. */
 export interface Home {

@@ -10,11 +10,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '../../../src/shared/clock.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
-import t, { type Test } from '../../exact-tap.js';
-import { SimDisk } from '../../sim/disk.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { SimDisk } from '../../support/simulated/disk.js';
+import { OPTIONS, seeded } from '../../support/storage/builders.js';
 import { storageContract } from './contract.js';
 import type { Home } from './contract-types.js';
-import { OPTIONS, seeded } from './helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

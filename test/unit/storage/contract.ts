@@ -7,9 +7,7 @@
 
 import { encodeConfiguration } from '../../../raft/codec.js';
 import { logIndex, serverId } from '../../../raft/ids.js';
-import type { Test } from '../../exact-tap.js';
-import { snapshots } from './contract-snapshots.js';
-import type { Check, Home } from './contract-types.js';
+import type { Test } from '../../support/exact-tap.js';
 import {
   batch,
   CONFIGURATION,
@@ -23,7 +21,9 @@ import {
   state,
   text,
   writeRequest,
-} from './helpers.js';
+} from '../../support/storage/builders.js';
+import { snapshots } from './contract-snapshots.js';
+import type { Check, Home } from './contract-types.js';
 
 /**
  * Tests the contract of storage/storage.ts on any implementation. `home` creates an empty data

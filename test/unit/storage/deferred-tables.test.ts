@@ -26,10 +26,21 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { finish } from '../../../storage/read.js';
 import { encodeRecord } from '../../../storage/record.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
-import t, { type Test } from '../../exact-tap.js';
-import { batch, bytes, chunksOf, hard, meta, OPTIONS, put, run, seeded, text } from './helpers.js';
-import { compact, listPayloadTables, withLevel } from './payload-tables.js';
-import { FOOTER_BYTES, flip } from './rot.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { FOOTER_BYTES, flip } from '../../support/storage/bit-rot.js';
+import {
+  batch,
+  bytes,
+  chunksOf,
+  hard,
+  meta,
+  OPTIONS,
+  put,
+  run,
+  seeded,
+  text,
+} from '../../support/storage/builders.js';
+import { compact, listPayloadTables, withLevel } from '../../support/storage/payload-tables.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const flips = Number(process.env['FLIPS'] ?? 15);

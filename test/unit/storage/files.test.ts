@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { packageRoot } from '../../../src/shared/package.js';
 import { getNextPath, replaceFile, replaceFileSync } from '../../../storage/files.js';
-import t from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
+import t from '../../support/exact-tap.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
 
 const root = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'quorate-files-')));
 t.teardown(() => fs.rmSync(root, { recursive: true }));

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
 import { createBatches } from '../../../storage/level-batch.js';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 t.test(
   'a batch copies its keys and values, even beside another batch or beyond its reused memory',

@@ -19,8 +19,8 @@ import { join } from 'node:path';
 import { Level } from 'level';
 import { crc32c } from '../../../storage/leveldb/bytes.js';
 import { inspectFiles } from '../../../storage/leveldb-files.js';
-import t, { type Test } from '../../exact-tap.js';
-import { FOOTER_BYTES, flip, footerMeaning, makeSpecimen } from './rot.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { FOOTER_BYTES, flip, footerMeaning, makeSpecimen } from '../../support/storage/bit-rot.js';
 
 t.setTimeout(120_000);
 

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { serverId } from '../../../raft/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { writeBufferBytes } from '../../../storage/write-buffer.js';
-import t, { type Test } from '../../exact-tap.js';
-import { batch, entry, OPTIONS } from './helpers.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { batch, entry, OPTIONS } from '../../support/storage/builders.js';
 
 t.setTimeout(120_000);
 

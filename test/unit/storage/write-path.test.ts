@@ -19,8 +19,8 @@ import {
   encodeRecord,
   RecordEncoder,
 } from '../../../storage/record.js';
-import t from '../../exact-tap.js';
-import { batch, entry, hard, meta, OPTIONS, run } from './helpers.js';
+import t from '../../support/exact-tap.js';
+import { batch, entry, hard, meta, OPTIONS, run } from '../../support/storage/builders.js';
 
 const noRecord = (): never => {
   throw new Error('no old record is needed');

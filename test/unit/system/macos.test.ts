@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import t from '../../exact-tap.js';
+import t from '../../support/exact-tap.js';
 
 const locate = (path: string) => JSON.stringify(import.meta.resolve(`../../../src/${path}.js`));
 

@@ -1,5 +1,6 @@
 /**
- * The handshake for Windows, on Unix sockets. test/windows/checks.ts uses named pipes.
+ * The handshake for Windows, on Unix sockets. test/compatibility/windows/checks.ts uses named
+ * pipes.
  *
  * The file at `path` has the pipe's name and the secrets with which both sides prove themselves.
  */
@@ -8,7 +9,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { connectToPipe, listenOnPipe } from '../../../system/named-pipe.js';
-import t, { type Test } from '../../exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 
 async function listen(t: Test) {
   // The temporary directory of macOS is too long for the path of a socket.

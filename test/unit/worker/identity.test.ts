@@ -25,9 +25,9 @@ import { openIdentity } from '../../../src/worker/identity.js';
 import { KnownManagers } from '../../../src/worker/known-managers.js';
 import { Worker } from '../../../src/worker/worker.js';
 import { lockFolder } from '../../../system/folder-lock.js';
-import t, { type Test } from '../../exact-tap.js';
-import { NEEDS_LINUX } from '../../linux.js';
-import { ManualClock } from '../../manual-clock.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { NEEDS_LINUX } from '../../support/linux.js';
+import { ManualClock } from '../../support/manual-clock.js';
 
 const MANAGERS = ['http://b:1', 'http://a:1'];
 

@@ -8,8 +8,8 @@ import type { ClusterRef } from '../../../src/protocol/cluster-timeline.js';
 import { formatToken } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { KnownManagers, type KnownManagersOptions } from '../../../src/worker/known-managers.js';
-import t from '../../exact-tap.js';
-import { ManualClock } from '../../manual-clock.js';
+import t from '../../support/exact-tap.js';
+import { ManualClock } from '../../support/manual-clock.js';
 
 const [A, B, C] = ['http://a:7101', 'http://b:7101', 'http://c:7101'] as const;
 const OURS = { id: 'ours', timeline: '2.b' };

@@ -10,10 +10,10 @@
 import { problem } from '../../../src/protocol/errors.js';
 import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
 import { Worker } from '../../../src/worker/index.js';
-import t from '../../exact-tap.js';
-import { ManualClock, settle } from '../../manual-clock.js';
-import { refusal } from '../client/fake-cluster.js';
-import { handler, setUp, started } from './helpers.js';
+import { refusal } from '../../support/client/fake-cluster.js';
+import t from '../../support/exact-tap.js';
+import { ManualClock, settle } from '../../support/manual-clock.js';
+import { handler, setUp, started } from '../../support/worker/helpers.js';
 
 t.test('a start that keeps waiting says why, after 5 s and then every 30 s', async (t) => {
   const { clock, cluster, worker, logged } = await setUp(t);

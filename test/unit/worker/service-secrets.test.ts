@@ -7,8 +7,8 @@ import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
 import { FILES_VARIABLE, toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
 import { POSITIONS_VARIABLE, resolveRun } from '../../../src/worker/resources/resolve-run.js';
 import { createServiceMask } from '../../../src/worker/service-secrets.js';
-import { temporary } from '../../e2e/cluster.js';
-import t from '../../exact-tap.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
 
 const secretValues = { 'shop:DB': 'in/the/database/url', 'shop:MAIL': 'in-a-configuration' };
 const secrets = { ...secretValues, API: 'a-whole-variable', KEY: 'a-whole-file-ü' };

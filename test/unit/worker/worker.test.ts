@@ -15,10 +15,10 @@
 
 import type { ExecutionOutcome, Executor } from '../../../src/worker/executors/executor.js';
 import { failure as failed } from '../../../src/worker/executors/executor.js';
-import t from '../../exact-tap.js';
-import { settle } from '../../manual-clock.js';
-import { refusal } from '../client/fake-cluster.js';
-import { assignment, handler, started } from './helpers.js';
+import { refusal } from '../../support/client/fake-cluster.js';
+import t from '../../support/exact-tap.js';
+import { settle } from '../../support/manual-clock.js';
+import { assignment, handler, started } from '../../support/worker/helpers.js';
 
 t.test(
   'a worker registers with the leader, runs its assignments, and reports in batches',

@@ -9,17 +9,10 @@ import { MAX_TOKENS } from '../../../../src/model/access/credentials.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import { withOptions } from '../../../../src/model/tasks/spec.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { register } from '../../../unit/cluster/helpers.js';
-import {
-  job,
-  putSchedule,
-  putToken,
-  Story,
-  stale,
-  times,
-} from '../../../unit/cluster/refusals/story.js';
+import { register } from '../../../support/cluster/replicas.js';
+import { job, putSchedule, putToken, Story, stale, times } from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const removeToken = (id: string): Command => ({ type: 'removeToken', id });
 /** The worker of node `m` asks for a certificate. In a renewal, `renewsKey` is its current key. */

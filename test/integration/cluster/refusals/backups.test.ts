@@ -5,9 +5,9 @@
  * and that nothing has changed.
  */
 
-import { STORE, toStoredBackup } from '../../../backups/examples.js';
-import t from '../../../exact-tap.js';
-import { Story } from '../../../unit/cluster/refusals/story.js';
+import { STORE, toStoredBackup } from '../../../support/backups/examples.js';
+import { Story } from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const SET = { type: 'setBackupStore', settings: STORE, publicKey: 'one' } as const;
 

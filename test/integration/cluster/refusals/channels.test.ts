@@ -8,8 +8,8 @@
 import { MAX_CHANNELS } from '../../../../src/model/channel.js';
 import type { Command } from '../../../../src/model/command.js';
 import { revision } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { Story, times } from '../../../unit/cluster/refusals/story.js';
+import { Story, times } from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const putChannel = (name: string): Command => ({
   type: 'putChannel',

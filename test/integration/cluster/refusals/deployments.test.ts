@@ -7,9 +7,9 @@ import { type InstanceTemplate, MAX_SERVICES } from '../../../../src/model/servi
 import { withOptions } from '../../../../src/model/tasks/spec.js';
 import { must } from '../../../../src/model/util/invariant.js';
 import { NO_CHANGE } from '../../../../src/scheduler/services/reconcile.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { job, program, putService, Story, times } from '../../../unit/cluster/refusals/story.js';
+import { job, program, putService, Story, times } from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const application = 'shop';
 const file = (...parts: Command[]): Command => ({

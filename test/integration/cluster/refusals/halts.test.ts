@@ -13,8 +13,7 @@
 import { selectPurge } from '../../../../src/cluster/queries/tasks/retention.js';
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { submit } from '../../../unit/cluster/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
 import {
   add,
   array,
@@ -30,7 +29,8 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const GROUPED = { group: 'g' };
 /** Lets the group continue without the failed task `id`. */

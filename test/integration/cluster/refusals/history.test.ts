@@ -21,8 +21,7 @@ import {
   MAX_UNUSED_SIGNALS,
 } from '../../../../src/model/steps/history.js';
 import type { SerializedValue } from '../../../../src/model/tasks/payload.js';
-import t from '../../../exact-tap.js';
-import { item, submit } from '../../../unit/cluster/helpers.js';
+import { item, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   array,
@@ -37,7 +36,8 @@ import {
   setQueue,
   times,
   verdict,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const BEGIN: Entry = { kind: 'begin', name: 's' };
 const step = (payload: SerializedValue): Entry => ({ kind: 'step', name: 's', payload });

@@ -7,8 +7,7 @@
  * child `w:0`.
  */
 
-import t from '../../../exact-tap.js';
-import { bare, submit } from '../../../unit/cluster/helpers.js';
+import { bare, submit } from '../../../support/cluster/replicas.js';
 import {
   add,
   array,
@@ -20,7 +19,8 @@ import {
   Story,
   times,
   trigger,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const QUEUE_TOO_LARGE = { ...STATE_FULL, queue: 'work' };
 const MAIL = { queue: 'mail' };

@@ -13,7 +13,6 @@
 import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/tasks/attempts.js';
 import { withOptions } from '../../../../src/model/tasks/spec.js';
-import t from '../../../exact-tap.js';
 import {
   MOUNTS_V,
   program,
@@ -22,7 +21,8 @@ import {
   S,
   STATE_FULL,
   Story,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 /** An empty `application` stands for a file that names no application. */
 const applyFile = (

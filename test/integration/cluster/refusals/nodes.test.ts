@@ -13,9 +13,9 @@ import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId, session } from '../../../../src/model/ids.js';
 import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/tasks/attempts.js';
-import t from '../../../exact-tap.js';
-import { item, register, submit } from '../../../unit/cluster/helpers.js';
-import { N, putToken, Story, stale, verdict } from '../../../unit/cluster/refusals/story.js';
+import { item, register, submit } from '../../../support/cluster/replicas.js';
+import { N, putToken, Story, stale, verdict } from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const SUPERSEDED = { code: 'sessionSuperseded', nodeId: 'n' } as const;
 

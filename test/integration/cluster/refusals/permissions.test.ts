@@ -8,8 +8,7 @@
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import { queueOf } from '../../../../src/model/queue.js';
-import t from '../../../exact-tap.js';
-import { submit } from '../../../unit/cluster/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
 import {
   add,
   cancel,
@@ -24,7 +23,8 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 /** The command as sent by a caller who is limited to the queue `work`. */
 const limited = (command: Command): Command => ({ ...command, scope: ['work'] });

@@ -9,8 +9,7 @@
 import type { Command, ReportItem } from '../../../../src/model/command.js';
 import { epoch, nodeId, taskId } from '../../../../src/model/ids.js';
 import { MAX_HISTORY_BYTES } from '../../../../src/model/steps/history.js';
-import t from '../../../exact-tap.js';
-import { item, submit } from '../../../unit/cluster/helpers.js';
+import { item, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   cancel,
@@ -19,7 +18,8 @@ import {
   Story,
   stale,
   verdict,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const STALE = stale(/would not let task/);
 /** The note with which a handler begins `pay`, a step that must run at most once. */

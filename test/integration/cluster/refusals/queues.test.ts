@@ -11,9 +11,7 @@ import { MAX_PAUSES } from '../../../../src/cluster/commands/queues/pause.js';
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.js';
 import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../../src/model/queue.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { submit } from '../../../unit/cluster/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   add,
@@ -24,7 +22,9 @@ import {
   times,
   withLinks,
   workflow,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 t.test('the number of pauses is limited', async () => {
   const cluster = new Story();

@@ -17,9 +17,7 @@ import { taskId } from '../../../../src/model/ids.js';
 import { RECORD_LOST } from '../../../../src/model/task.js';
 import { withOptions } from '../../../../src/model/tasks/spec.js';
 import { RETRY_GRACE_MS } from '../../../../src/model/workflow.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { submit } from '../../../unit/cluster/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   add,
@@ -42,7 +40,9 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const rejected = (reason: RegExp) => ({ code: 'retryRejected', reason }) as const;
 const retryFresh = (id: string): Command => ({ ...retry(id), fresh: true });

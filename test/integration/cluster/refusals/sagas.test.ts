@@ -1,11 +1,10 @@
 /**
  * The rules of `apply` for sagas.
- * history.test.ts explains `Story`, and sdk/sagas.test.ts has real handlers.
+ * history.test.ts explains `Story`, and sdk/steps/sagas.test.ts has real handlers.
  */
 
 import { taskId } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { item, submit } from '../../../unit/cluster/helpers.js';
+import { item, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   add,
@@ -24,7 +23,8 @@ import {
   verdict,
   withLinks,
   workflow,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const RETRY = { type: 'retry', taskId: A } as const;
 const LATE = { code: 'deadlineExceeded', deadline: 'deadline' } as const;

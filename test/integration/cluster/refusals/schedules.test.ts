@@ -12,9 +12,7 @@
 import type { Command, CommandOf } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { Schedule } from '../../../../src/model/schedule.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { submit } from '../../../unit/cluster/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   add,
@@ -30,7 +28,9 @@ import {
   stale,
   times,
   trigger,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const CHANGED = stale(/has changed meanwhile/);
 const runOf = (index: number) => ({ dueAt: 1_000_000 + index, taskId: taskId(`s:${index}`) });

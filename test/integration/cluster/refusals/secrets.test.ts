@@ -8,8 +8,6 @@
 
 import type { Command } from '../../../../src/model/command.js';
 import { withOptions } from '../../../../src/model/tasks/spec.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
 import {
   add,
   cancel,
@@ -18,7 +16,9 @@ import {
   putService,
   Story,
   times,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const id = 'shop:A';
 const setSecrets = (application: string, ...values: [string, string][]): Command => ({

@@ -11,8 +11,6 @@
 
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_SERVICES } from '../../../../src/model/service.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
 import {
   MOUNTS_V,
   program,
@@ -21,7 +19,9 @@ import {
   Story,
   stale,
   times,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const conflict = (reason: RegExp) => ({ code: 'serviceConflict', reason }) as const;
 const scale = (id: string, replicas: number): Command => ({ type: 'scaleService', id, replicas });

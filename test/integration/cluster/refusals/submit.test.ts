@@ -10,8 +10,7 @@
 
 import type { Payload } from '../../../../src/model/tasks/payload.js';
 import { withOptions } from '../../../../src/model/tasks/spec.js';
-import t from '../../../exact-tap.js';
-import { handler, submit } from '../../../unit/cluster/helpers.js';
+import { handler, submit } from '../../../support/cluster/replicas.js';
 import {
   add,
   array,
@@ -25,7 +24,8 @@ import {
   setQueue,
   withLinks,
   workflow,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
 
 const conflict = (id: string) => ({ code: 'taskConflict', taskId: id }) as const;
 

@@ -11,9 +11,7 @@
 
 import type { AssignedPair, Command, ReportItem } from '../../../../src/model/command.js';
 import { epoch, taskId } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { item, submit } from '../../../unit/cluster/helpers.js';
+import { item, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   assign,
@@ -24,7 +22,9 @@ import {
   Story,
   stale,
   times,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const UNASSIGNED = { code: 'assigned', epochs: [0] } as const;
 const update = { type: 'updateTask', taskId: A, priority: 5 } as const;

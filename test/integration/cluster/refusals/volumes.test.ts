@@ -11,9 +11,7 @@ import type { Command } from '../../../../src/model/command.js';
 import { epoch, nodeId } from '../../../../src/model/ids.js';
 import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
 import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { register, submit } from '../../../unit/cluster/helpers.js';
+import { register, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
   add,
@@ -31,7 +29,9 @@ import {
   Story,
   stale,
   times,
-} from '../../../unit/cluster/refusals/story.js';
+} from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import { slow } from '../../../support/slow.js';
 
 const conflict = (reason: RegExp) => ({ code: 'volumeConflict', id: 'v', reason }) as const;
 /** A volume is pinned if a user has chosen its node. Otherwise the leader has chosen. */

@@ -5,7 +5,7 @@ import { JsonBody, PART_BYTES } from '../../../../src/manager/api/http/bodies.js
 import { ParseBudget } from '../../../../src/manager/api/http/parse-budget.js';
 import { MAX_TEXT_DEPTH } from '../../../../src/manager/shared/json-size.js';
 import { stringifyJson } from '../../../../src/model/util/json-numbers.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 
 const createResponse = () => Object.assign(new EventEmitter(), { destroyed: false });
 

@@ -15,8 +15,8 @@ import {
 } from '../../../../src/manager/leadership/tasks/bulk-changes.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { BulkProgress, TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import t from '../../../exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../unit/manager/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 const run = { type: 'handler', name: 'work' } as const;
 const range = (prefix: string, length: number): string[] =>

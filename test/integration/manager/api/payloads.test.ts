@@ -17,8 +17,12 @@ import type { UnaryTransport } from '../../../../src/protocol/transport.js';
 import { sleep } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { decodeToValues, encodeValue } from '../../../../src/shared/payload.js';
-import t from '../../../exact-tap.js';
-import { succeeded, VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';
+import t from '../../../support/exact-tap.js';
+import {
+  succeeded,
+  VirtualCluster,
+  type VirtualManager,
+} from '../../../support/manager/virtual-cluster.js';
 
 /** With its quotes, a text of 2,046 characters is the longest that needs no record of its own. */
 const SIZES = [10, 2046, 2047, 16_000, 300_000];

@@ -26,10 +26,10 @@ import {
 } from '../../../../src/protocol/errors.js';
 import type { JsonRoute } from '../../../../src/protocol/routes.js';
 import type { UnaryTransport } from '../../../../src/protocol/transport.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
+import { running, succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { take } from '../../../support/sdk/stream-events.js';
 import { seededRandom } from '../../../support/seeded-random.js';
-import { running, succeeded, VirtualCluster } from '../../../unit/manager/helpers.js';
-import { take } from '../../../unit/sdk/stream-events.js';
 
 /** What the client sees when the proxy loses a response. */
 const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterMs: 0 } as const;

@@ -19,10 +19,14 @@ import { createWriteHistogram } from '../../../../src/manager/timed-storage.js';
 import { downtimeSince, toClusterTime, toWallTime } from '../../../../src/model/dates.js';
 import { taskId } from '../../../../src/model/ids.js';
 import { nextDueMs } from '../../../../src/scheduler/timers.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { Cluster, handler, readInline, submit } from '../../../unit/cluster/helpers.js';
-import { succeeded, VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';
+import { Cluster, handler, readInline, submit } from '../../../support/cluster/replicas.js';
+import t from '../../../support/exact-tap.js';
+import {
+  succeeded,
+  VirtualCluster,
+  type VirtualManager,
+} from '../../../support/manager/virtual-cluster.js';
+import { slow } from '../../../support/slow.js';
 
 const DAY_MS = 86_400_000;
 const SERVERS = [1, 2, 3].map(serverId);

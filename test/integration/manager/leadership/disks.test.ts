@@ -22,10 +22,14 @@ import {
 import { DiskWatch } from '../../../../src/manager/shared/disk-watch.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
-import t from '../../../exact-tap.js';
-import { ManualClock } from '../../../manual-clock.js';
+import t from '../../../support/exact-tap.js';
+import {
+  succeeded,
+  VirtualCluster,
+  type VirtualManager,
+} from '../../../support/manager/virtual-cluster.js';
+import { ManualClock } from '../../../support/manual-clock.js';
 import { waitUntil } from '../../../support/wait.js';
-import { succeeded, VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';
 
 const GB = 1e9;
 

@@ -12,14 +12,14 @@ import { Machines } from '../../../../src/manager/leadership/manager-reports.js'
 import { QueueRecorder } from '../../../../src/manager/shared/queues/recorder.js';
 import type { Command } from '../../../../src/model/command.js';
 import { VERSIONS } from '../../../../src/model/versions.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 import {
   running,
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../unit/manager/helpers.js';
-import { tick } from '../../../unit/manager/promises.js';
+} from '../../../support/manager/virtual-cluster.js';
+import { tick } from '../../../support/promises.js';
 
 t.test(
   'a decision that cannot be written is retried for as long as the leader leads',

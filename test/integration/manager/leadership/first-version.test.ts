@@ -5,9 +5,9 @@ import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../../../src/mode
 import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { startMemoryManager } from '../../../../src/testing/memory-manager.js';
-import t from '../../../exact-tap.js';
-import { submit } from '../../../unit/cluster/helpers.js';
-import { VirtualCluster } from '../../../unit/manager/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 const NEWEST = getNewestVersion(VERSIONS);
 const OLDEST = OLDEST_VERSION.number;

@@ -19,9 +19,9 @@ import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js'
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
 import type { LeaderInfo } from '../../../../src/protocol/worker-messages.js';
-import t from '../../../exact-tap.js';
-import { ManualClock, settle } from '../../../manual-clock.js';
-import { memoryLogger } from '../../../unit/manager/process-helpers.js';
+import t from '../../../support/exact-tap.js';
+import { memoryLogger } from '../../../support/manager/process-helpers.js';
+import { ManualClock, settle } from '../../../support/manual-clock.js';
 
 const HEARTBEAT: AssignmentUpdate = { type: 'heartbeat', term: 1, revision: 2 };
 

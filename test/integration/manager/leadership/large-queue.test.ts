@@ -2,8 +2,8 @@
  * When the state is nearly full, its last tenth is kept from a queue that holds over half of it.
  */
 import { createTestCluster } from '../../../../src/testing/index.js';
-import t from '../../../exact-tap.js';
-import { ServiceCluster } from '../../../unit/services/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { ServiceCluster } from '../../../support/services/service-cluster.js';
 
 t.test('a queue without a worker does not stop the schedule of another', async (t) => {
   const cluster = await ServiceCluster.open([]);

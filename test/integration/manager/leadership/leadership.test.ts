@@ -7,14 +7,14 @@
  */
 
 import { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../exact-tap.js';
-import { containing } from '../../../pattern.js';
+import t from '../../../support/exact-tap.js';
 import {
   running,
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../unit/manager/helpers.js';
+} from '../../../support/manager/virtual-cluster.js';
+import { containing } from '../../../support/pattern.js';
 
 t.test(
   'any of three managers accepts writes and reads, and no acknowledged write is lost when the leader dies',

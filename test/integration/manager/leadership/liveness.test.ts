@@ -10,7 +10,7 @@
 
 import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/nodes/liveness.js';
 import { type NodeId, nodeId, session } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 
 const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((node) => node.nodeId);
 

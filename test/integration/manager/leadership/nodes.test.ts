@@ -8,8 +8,8 @@
 
 import { computeSilentNodeAlerts } from '../../../../src/manager/alerts/nodes.js';
 import { nodeId, taskId } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
 
 const getNode = ({ replica }: VirtualManager, id: string) => replica.state.nodes.get(nodeId(id));
 const getStatus = ({ replica }: VirtualManager, id: string) =>

@@ -9,8 +9,8 @@ import { findTask } from '../../../../src/cluster/queries/views.js';
 import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { Task } from '../../../../src/model/task.js';
-import t from '../../../exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../unit/manager/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 const DUE_COUNT = 150;
 /** One batch may read at most this many packs, each of which has 16 tasks with `input`. */

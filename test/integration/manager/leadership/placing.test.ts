@@ -5,9 +5,9 @@
  * A *batch* is a group of commands that commit together. Each batch gives the state a new
  * `revision`, so changes with the same revision come from the same batch.
  */
-import t from '../../../exact-tap.js';
-import type { VirtualManager } from '../../../unit/manager/helpers.js';
-import { VirtualCluster } from '../../../unit/manager/helpers.js';
+import t from '../../../support/exact-tap.js';
+import type { VirtualManager } from '../../../support/manager/virtual-cluster.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);

@@ -12,10 +12,13 @@ import { getDueOccurrences, nextOccurrence } from '../../../../src/manager/sched
 import { isFailing, type Schedule } from '../../../../src/model/schedule.js';
 import type { ScheduleBody, ScheduleView } from '../../../../src/protocol/schemas/schedules.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
-import { setQueue } from '../../../unit/cluster/refusals/story.js';
-import { VirtualCluster, type VirtualClusterOptions } from '../../../unit/manager/helpers.js';
+import { setQueue } from '../../../support/cluster/story.js';
+import t from '../../../support/exact-tap.js';
+import {
+  VirtualCluster,
+  type VirtualClusterOptions,
+} from '../../../support/manager/virtual-cluster.js';
+import { slow } from '../../../support/slow.js';
 
 t.setTimeout(300_000);
 

@@ -8,8 +8,8 @@
 
 import type { Watch } from '../../../../src/manager/leadership/assignments/watch.js';
 import { nodeId, session as toSession } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../unit/manager/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
 
 const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);

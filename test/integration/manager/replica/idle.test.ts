@@ -11,15 +11,15 @@ import { Ticker } from '../../../../src/manager/replica/ticker.js';
 import { nodeId, session, taskId } from '../../../../src/model/ids.js';
 import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.js';
 import { atNextPeriod } from '../../../../src/shared/clock.js';
-import t from '../../../exact-tap.js';
-import { ManualClock, settle } from '../../../manual-clock.js';
-import { isQuick } from '../../../slow.js';
+import t from '../../../support/exact-tap.js';
 import {
   running,
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../unit/manager/helpers.js';
+} from '../../../support/manager/virtual-cluster.js';
+import { ManualClock, settle } from '../../../support/manual-clock.js';
+import { isQuick } from '../../../support/slow.js';
 
 const MINUTE_MS = 60_000;
 const TICK_MS = 50;

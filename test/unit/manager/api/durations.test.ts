@@ -1,8 +1,8 @@
 /** Every duration in a request takes a string or milliseconds. Uses virtual time. */
 
-import t from '../../../exact-tap.js';
-import { containing } from '../../../pattern.js';
-import { VirtualCluster } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { containing } from '../../../support/pattern.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 

@@ -4,8 +4,8 @@
  */
 
 import type { routes } from '../../../../src/protocol/routes.js';
-import t, { type Test } from '../../../exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../helpers.js';
+import t, { type Test } from '../../../support/exact-tap.js';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
 
 type ReadRoute = {
   [Name in keyof typeof routes]: (typeof routes)[Name]['method'] extends 'GET' ? Name : never;

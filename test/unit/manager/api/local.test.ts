@@ -11,7 +11,7 @@ import { WorkQueue } from '../../../../src/manager/overload/work-queue.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { VirtualClock } from '../../../../src/testing/virtual-clock.js';
-import t, { type Test } from '../../../exact-tap.js';
+import t, { type Test } from '../../../support/exact-tap.js';
 
 const MAX_BODY_BYTES = 20_000;
 const TIMEOUT_MS = 60_000;

@@ -42,8 +42,8 @@ import {
   ServiceDefinitionSchema,
 } from '../../../../src/protocol/schemas/services.js';
 import { TaskRequestSchema, TaskViewSchema } from '../../../../src/protocol/schemas/tasks.js';
-import t, { type Test } from '../../../exact-tap.js';
-import { VirtualCluster } from '../helpers.js';
+import t, { type Test } from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 /**
  * One value in three forms: as typed after a flag (null for a switch), as sent in a request, and as

@@ -13,10 +13,10 @@ import type { EncodedPayload, SerializedValue } from '../../../../src/model/task
 import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.js';
 import { encodeValue } from '../../../../src/shared/payload.js';
 import { defineHandlers, Worker } from '../../../../src/worker/index.js';
-import { cli } from '../../../e2e/cluster.js';
-import t from '../../../exact-tap.js';
+import { cli } from '../../../support/e2e/cluster.js';
+import t from '../../../support/exact-tap.js';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';
 import { waitUntil } from '../../../support/wait.js';
-import { InProcessCluster } from '../in-process.js';
 
 t.setTimeout(120_000);
 

@@ -1,6 +1,6 @@
 /** The long run of fuzz/fuzz.ts. SEEDS=2..4 chooses the seeds. */
-import t from '../../../exact-tap.js';
-import { getSeeds } from '../../../sim/seeds.js';
+import t from '../../../support/exact-tap.js';
+import { getSeeds } from '../../../support/simulated/seeds.js';
 import { fuzz } from './fuzz.js';
 
 t.setTimeout(0);

@@ -1,5 +1,5 @@
 /** The short run of fuzz/fuzz.ts. fuzz.long.ts has more seeds and rounds. */
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 import { fuzz } from './fuzz.js';
 
 t.setTimeout(300_000);

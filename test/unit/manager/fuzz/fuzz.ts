@@ -11,10 +11,10 @@ import { bearer } from '../../../../src/protocol/token.js';
 import { WORKER_ROUTES, type WorkerRoute } from '../../../../src/protocol/worker-messages.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
-import type { Test } from '../../../exact-tap.js';
+import type { Test } from '../../../support/exact-tap.js';
+import { startTlsCluster } from '../../../support/manager/in-process-cluster.js';
 import { seededRandom } from '../../../support/seeded-random.js';
 import { waitUntil } from '../../../support/wait.js';
-import { startTlsCluster } from '../in-process.js';
 import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.js';
 import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.js';
 

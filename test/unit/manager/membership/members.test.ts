@@ -36,9 +36,9 @@ import {
 } from '../../../../src/manager/membership/requests.js';
 import { Membership } from '../../../../src/manager/replica/leader/membership.js';
 import { compareTimelines, parseTimeline } from '../../../../src/protocol/cluster-timeline.js';
-import t from '../../../exact-tap.js';
-import { ManualClock } from '../../../manual-clock.js';
-import { memoryLogger } from '../process-helpers.js';
+import t from '../../../support/exact-tap.js';
+import { memoryLogger } from '../../../support/manager/process-helpers.js';
+import { ManualClock } from '../../../support/manual-clock.js';
 
 const TIMELINE = { number: 1, nonce: 'a' };
 /** How long a manager must be silent before a new disk may take its name. */

@@ -2,9 +2,9 @@
 import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.js';
 import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
 import type { Transport } from '../../../../src/protocol/transport.js';
-import t from '../../../exact-tap.js';
-import { SimRandom } from '../../../sim/random.js';
-import { VirtualCluster } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { SimRandom } from '../../../support/simulated/random.js';
 
 t.test('a build that does not know the cluster version is not admitted', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });

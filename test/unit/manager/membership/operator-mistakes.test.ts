@@ -15,10 +15,14 @@ import {
 import { openStopped } from '../../../../src/manager/bootstrap/stopped-manager.js';
 import { readKeyring } from '../../../../src/manager/keys/keyring.js';
 import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../exact-tap.js';
-import { slow } from '../../../slow.js';
+import t from '../../../support/exact-tap.js';
+import {
+  EMPTY_INPUT,
+  InProcessCluster,
+  startTlsCluster,
+} from '../../../support/manager/in-process-cluster.js';
+import { slow } from '../../../support/slow.js';
 import { waitUntil } from '../../../support/wait.js';
-import { EMPTY_INPUT, InProcessCluster, startTlsCluster } from '../in-process.js';
 
 t.setTimeout(300_000);
 

@@ -1,6 +1,6 @@
 /** A promotion is either refused or completed. Uses virtual time. */
-import t from '../../../exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
 
 /**
  * Starts three voters and a demoted learner. The leader would never choose four voters by itself,

@@ -9,8 +9,8 @@
  * headings of each message to `ops`. `services.join` takes a worker's id, zone and slots. A channel
  * of the format `heartbeat` gets a request every minute.
  */
-import t from '../../../exact-tap.js';
-import { callerOf } from '../../services/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { callerOf } from '../../../support/services/service-cluster.js';
 import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
 
 t.setTimeout(600_000);

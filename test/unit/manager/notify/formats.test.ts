@@ -4,7 +4,7 @@ import { formatRequest } from '../../../../src/manager/notify/formats.js';
 import { getNextCommand, type MessageItem } from '../../../../src/manager/notify/message.js';
 import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
 import type { ChannelFormat } from '../../../../src/model/channel.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 
 const item = (fields: Partial<MessageItem> = {}): MessageItem => ({
   news: 'new',

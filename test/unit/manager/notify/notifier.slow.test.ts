@@ -1,5 +1,5 @@
-import t from '../../../exact-tap.js';
-import type { VirtualManager } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import type { VirtualManager } from '../../../support/manager/virtual-cluster.js';
 import { NotifyingCluster } from './receivers.js';
 
 t.setTimeout(600_000);

@@ -6,8 +6,8 @@
  * calls `everyMinute`. `requests` has the notifications that were sent.
  */
 import { readFileSync } from 'node:fs';
-import t from '../../../exact-tap.js';
-import { firstIdOf } from '../../services/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { firstIdOf } from '../../../support/services/service-cluster.js';
 import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
 
 t.setTimeout(600_000);

@@ -16,7 +16,7 @@ import {
 } from '../../../../src/manager/notify/problems.js';
 import { type Alert, type AlertCode, createAlert } from '../../../../src/model/alert.js';
 import type { Problem } from '../../../../src/model/channel.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 
 const alert = (code: AlertCode, subject: string | null = null) => createAlert(code, subject, code);
 const WEB_OUTAGE = alert('serviceDegraded', 'web');

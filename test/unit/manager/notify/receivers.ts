@@ -2,8 +2,8 @@ import type { Response } from '../../../../src/manager/notify/send.js';
 import type { Timing } from '../../../../src/manager/shared/config.js';
 import type { ChannelDefinition } from '../../../../src/protocol/schemas/channels.js';
 import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import { ServiceCluster } from '../../services/helpers.js';
-import { VirtualCluster } from '../helpers.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { ServiceCluster } from '../../../support/services/service-cluster.js';
 
 export const PROGRAM: Partial<TaskRequest> = { run: { type: 'exec', argv: ['encode'] } };
 /** This is shorter than the lease of a node. */

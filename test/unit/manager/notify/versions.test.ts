@@ -2,7 +2,7 @@
 
 import { updateProblems } from '../../../../src/manager/notify/problems.js';
 import { type AlertCode, createAlert } from '../../../../src/model/alert.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 import { NotifyingCluster } from './receivers.js';
 
 t.test('a stored code that this release does not know stops nothing', async (t) => {

@@ -4,8 +4,8 @@ import fc from 'fast-check';
 import { PeerConnection } from '../../../../src/manager/peers/connection.js';
 import { FrameReader, type FrameType, PREAMBLE } from '../../../../src/manager/peers/frames.js';
 import { parseEndpoint } from '../../../../src/shared/endpoint.js';
-import t from '../../../exact-tap.js';
-import { frame } from '../process-helpers.js';
+import t from '../../../support/exact-tap.js';
+import { frame } from '../../../support/manager/process-helpers.js';
 
 const frames = fc.array(
   fc.tuple(

@@ -32,11 +32,11 @@ import {
 import type { TransportEvents } from '../../../../src/manager/peers/transport.js';
 import type { Endpoint } from '../../../../src/manager/shared/config.js';
 import { PeerStore } from '../../../../storage/peer-book.js';
-import { directoryOf, founded } from '../../../bootstrapped.js';
-import t from '../../../exact-tap.js';
-import { ManualClock } from '../../../manual-clock.js';
+import t from '../../../support/exact-tap.js';
+import { directoryOf, founded } from '../../../support/manager/bootstrapped.js';
+import { frame, freePort, memoryLogger } from '../../../support/manager/process-helpers.js';
+import { ManualClock } from '../../../support/manual-clock.js';
 import { waitUntil } from '../../../support/wait.js';
-import { frame, freePort, memoryLogger } from '../process-helpers.js';
 import { tcpWorld } from './tcp-world.js';
 import { transportContract } from './transport-contract.js';
 

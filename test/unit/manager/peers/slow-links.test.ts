@@ -10,8 +10,8 @@ import { serverId, term } from '../../../../raft/ids.js';
 import { FrameProgress } from '../../../../src/manager/peers/frame-progress.js';
 import { HeartbeatDelay } from '../../../../src/manager/replica/leader/heartbeat-delay.js';
 import { DEFAULT_TIMING } from '../../../../src/manager/shared/config.js';
-import t from '../../../exact-tap.js';
-import { VirtualCluster } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 /** The times at which a frame of 1 MB is reported, if it arrives in packets at this rate. */
 function getReports(kbitPerSecond: number, progress = new FrameProgress(), startMs = 0): number[] {

@@ -4,9 +4,9 @@ import { type BootRecord, nextBoot } from '../../../../src/manager/peers/copied-
 import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.js';
 import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
-import { directoryOf, founded } from '../../../bootstrapped.js';
+import { directoryOf, founded } from '../../../support/manager/bootstrapped.js';
+import { freePort } from '../../../support/manager/process-helpers.js';
 import { waitUntil } from '../../../support/wait.js';
-import { freePort } from '../process-helpers.js';
 import type { TransportWorld } from './transport-contract.js';
 
 /** Real sockets on loopback, with TLS if `getKeys` returns keys. */

@@ -18,7 +18,7 @@ import type {
 import { session } from '../../../../src/model/ids.js';
 import type { WorkerHeartbeat } from '../../../../src/protocol/worker-messages.js';
 import type { SnapshotReader } from '../../../../storage/storage.js';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 
 /** One network of servers 1, 2, 3: real sockets, or simulated ones. */
 export interface TransportWorld {

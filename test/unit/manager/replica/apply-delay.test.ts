@@ -3,8 +3,8 @@ import { createHash } from 'node:crypto';
 import type { Entry } from '../../../../raft/entry.js';
 import { ApplyDelay } from '../../../../src/manager/replica/apply-delay.js';
 import { taskId } from '../../../../src/model/ids.js';
-import t from '../../../exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
 
 const TICK_MS = 50;
 const HOUR_MS = 3_600_000;

@@ -12,8 +12,8 @@ import { FinishedPreload } from '../../../../src/cluster/state/restore.js';
 import type { TaskId } from '../../../../src/model/ids.js';
 import { stateKey } from '../../../../storage/keys.js';
 import { openLevelStorage } from '../../../../storage/level-storage.js';
-import t from '../../../exact-tap.js';
-import { batch, hard, meta, OPTIONS, run } from '../../storage/helpers.js';
+import t from '../../../support/exact-tap.js';
+import { batch, hard, meta, OPTIONS, run } from '../../../support/storage/builders.js';
 
 /** A pack is a record of finished tasks. This one has only the task with the number `first`. */
 const createPack = (first: number) => ({

@@ -19,8 +19,8 @@ import { Reads } from '../../../../src/manager/replica/reads.js';
 import type { Command, CommandBatch, Outcome } from '../../../../src/model/command.js';
 import { revision } from '../../../../src/model/ids.js';
 import type { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../exact-tap.js';
-import { tick, track } from '../promises.js';
+import t from '../../../support/exact-tap.js';
+import { tick, track } from '../../../support/promises.js';
 
 // For `Proposals.pack`: the time of a batch, and the command that the leader adds at its end.
 const fixedTime = () => 1;

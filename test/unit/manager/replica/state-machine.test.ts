@@ -6,10 +6,10 @@ import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
 import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
 import { OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import type { Storage } from '../../../../storage/storage.js';
-import t from '../../../exact-tap.js';
-import { ManualClock } from '../../../manual-clock.js';
-import { deferred } from '../../../sim/deferred.js';
-import { submit } from '../../cluster/helpers.js';
+import { submit } from '../../../support/cluster/replicas.js';
+import t from '../../../support/exact-tap.js';
+import { ManualClock } from '../../../support/manual-clock.js';
+import { deferred } from '../../../support/simulated/deferred.js';
 
 const FLUSH_MS = 1000;
 const LOG_RETENTION_BYTES = 1;

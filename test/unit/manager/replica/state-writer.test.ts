@@ -13,11 +13,11 @@ import { plainConfiguration } from '../../../../raft/membership.js';
 import { createState } from '../../../../src/cluster/state/state.js';
 import { addFinished } from '../../../../src/cluster/state/tasks/finished.js';
 import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
-import t from '../../../exact-tap.js';
-import { ManualClock } from '../../../manual-clock.js';
+import { Cluster } from '../../../support/cluster/replicas.js';
+import t from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { ManualClock } from '../../../support/manual-clock.js';
 import { seededRandom } from '../../../support/seeded-random.js';
-import { Cluster } from '../../cluster/helpers.js';
-import { VirtualCluster } from '../helpers.js';
 
 const FLUSH_INTERVAL_MS = 1000;
 const LOG_RETENTION_BYTES = 8000;

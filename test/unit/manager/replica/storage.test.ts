@@ -6,8 +6,8 @@
  */
 
 import type { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../exact-tap.js';
-import { succeeded, VirtualCluster } from '../helpers.js';
+import t from '../../../support/exact-tap.js';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 t.test('a full queue rejects submits at once, but reports still pass', async (t) => {
   const sim = await VirtualCluster.open({ limits: { maxPendingCommands: 100 } });

@@ -5,7 +5,7 @@
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../../exact-tap.js';
+import t from '../../../support/exact-tap.js';
 import { packageRoot } from '../../../support/package-root.js';
 import { play } from './stage.js';
 

@@ -5,7 +5,7 @@ import {
   sameConfiguration,
   UNKNOWN_CLUSTER,
 } from '../../../../raft/index.js';
-import { messageWords } from '../../../model/words.js';
+import { messageWords } from '../../../simulation/model-check/words.js';
 import {
   type Disk,
   entry,
@@ -17,7 +17,7 @@ import {
   type Transfer,
   text,
   tm,
-} from '../network.js';
+} from '../../../support/raft/network.js';
 
 /**
  * Plays a scenario: `> command` lines of a text file, each followed by its indented output.

@@ -1,0 +1,155 @@
+import { plus } from '../../../raft/ids.js';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
+import { readSegments } from '../../../src/cluster/queries/steps/stream.js';
+import { findTask, nodeView, taskView } from '../../../src/cluster/queries/views.js';
+import { ENTITY_KINDS, readLogical } from '../../../src/cluster/state/entities.js';
+import { toQueueRecord } from '../../../src/cluster/state/queues/table.js';
+import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
+import { readEntry } from '../../../src/cluster/state/steps/records.js';
+import type { RecordLookup } from '../../../src/cluster/state/tasks/finished.js';
+import { readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
+import { readPayload } from '../../../src/cluster/state/tasks/payloads.js';
+import { parseAddressBook } from '../../../src/manager/membership/address-book.js';
+import { restoreState } from '../../../src/manager/replica/load-state.js';
+import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
+import { openLevelStorage } from '../../../storage/level-storage.js';
+import { readIdentity } from '../../../storage/read-identity.js';
+import { changesIn } from '../../support/cluster/replicas.js';
+import { checkInvariants } from '../../support/invariants/state.js';
+
+/** The entities in memory as the managers compare them, by the first key of their kind. */
+function listEntities(state: ClusterState): Record<string, string[]> {
+  return Object.fromEntries(
+    ENTITY_KINDS.map((kind) => [
+      kind.range.gte,
+      kind
+        .records(state)
+        .flatMap(({ key, value }) => (value && readLogical(key, value, state.version.number)) ?? [])
+        .sort(),
+    ]),
+  );
+}
+
+/** The entries and the stream of each task that has a history. These are kept only on disk. */
+function listHistories(state: ClusterState, lookup: RecordLookup, ids: Iterable<TaskId>): object {
+  const reader = { state, lookup };
+  const histories: Record<string, object> = {};
+
+  for (const id of ids) {
+    const header = findTask(state, id, lookup)?.status.history;
+    if (!header) continue;
+
+    const entries = Array.from({ length: header.length }, (_, at) => readEntry(reader, header, at));
+    const start = { part: 0, position: 0 };
+    const { segments } = readSegments(reader, header, start, Number.POSITIVE_INFINITY);
+    histories[id] = { entries, segments };
+  }
+  return histories;
+}
+
+/** The contents of a data directory as JSON: the stored state plus the later log entries. */
+export async function dumpDirectory(directory: string): Promise<unknown> {
+  const identity = await readIdentity(directory);
+  if (identity === null) throw new Error(`${directory} belongs to no cluster`);
+
+  const { clusterId, serverId } = identity;
+  const storage = await openLevelStorage({
+    directory,
+    clusterId,
+    serverId,
+    bootstrap: UNKNOWN_CLUSTER,
+    maxTailBytes: 1 << 20,
+    randomIncarnation: () => 'none',
+  });
+
+  try {
+    const state = await restoreState(storage, createState());
+    const finished = (key: string): Uint8Array | undefined => storage.getState(key);
+    const { applied, lastIndex, configurations, damage } = storage.recovered;
+
+    const replayed = new Set<string>();
+    for (const entry of await storage.readEntries(
+      plus(applied.index, 1),
+      plus(lastIndex, 1),
+      Number.MAX_SAFE_INTEGER,
+    )) {
+      if (entry.kind !== 'command') continue;
+      const batch = decodeBatch(entry.data);
+      applyBatch(state, batch, revision(entry.index), finished);
+      for (const { type } of batch.commands) replayed.add(type);
+    }
+    checkInvariants(state);
+
+    const changes = changesIn(state.recorder.all, finished);
+    const ids = new Set(changes.filter(({ kind }) => kind === 'task').map(({ id }) => taskId(id)));
+    const { tokens, nodeOwners, cas, recoveryKey } = state.access;
+    const {
+      nowMs,
+      clockSegments: stretches,
+      epoch,
+      session,
+      queuedSeq,
+      finishedSeq,
+      counts,
+    } = state;
+
+    const dump = {
+      damage,
+      replayed: [...replayed].sort(),
+      entities: listEntities(state),
+      tasks: Object.fromEntries(
+        [...ids].map((id) => {
+          const task = findTask(state, id, finished);
+          if (task === null) return [id, null];
+          const view = taskView(readTexts(state, task), (input) =>
+            readPayload(state, input, finished),
+          );
+          return [id, view];
+        }),
+      ),
+      histories: listHistories(state, finished, ids),
+      nodes: Object.fromEntries([...state.nodes.values()].map((node) => [node.id, nodeView(node)])),
+      schedules: Object.fromEntries(
+        [...state.schedules.values()].map((schedule) => [schedule.id, schedule]),
+      ),
+      services: Object.fromEntries(state.services.byId),
+      instances: Object.fromEntries(state.services.instances),
+      kept: state.uniqueKeys.retained.map(({ key, expiresAt, taskId: of }) => ({
+        key,
+        expiresAt,
+        taskId: of,
+      })),
+      queues: [...state.queues.byName.values()]
+        .filter((queue) => toQueueRecord(queue) !== null)
+        .map((queue) => ({
+          ...toQueueRecord(queue),
+          groups: Object.fromEntries([...queue.groups].map(([name, { bucket }]) => [name, bucket])),
+        }))
+        .sort((a, b) => String(a.name).localeCompare(String(b.name))),
+      paused: [...state.paused],
+      access: {
+        tokens: [...tokens.values()],
+        nodeOwners: Object.fromEntries(nodeOwners),
+        cas,
+        recoveryKey,
+      },
+      numbers: {
+        nowMs,
+        stretches,
+        epoch,
+        session,
+        queuedSeq,
+        finishedSeq,
+        finishedByQueue: Object.fromEntries(state.finished.byQueue),
+        counts,
+      },
+      book: parseAddressBook(configurations.at(-1)?.configuration ?? applied.configuration),
+      changes,
+    };
+    return JSON.parse(JSON.stringify(dump)) as unknown;
+  } finally {
+    await storage.close();
+  }
+}

@@ -1,0 +1,261 @@
+/**
+ * Every build can read the data written by the previous release, and by itself. A "set" is
+ * what make.ts has written with one build: data directories, their dumps as JSON, and a backup.
+ *
+ * The directories `stopped` and `killed` have the same state: the first in its records, and the
+ * second only in its log. `recovered` and `restored` are the results of a recovery and a restore.
+ */
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
+import { EVENT_LOG_KEY, FINISHED_RANGE } from '../../../src/cluster/codec/records.js';
+import { EVENT_ACTIONS, isCommandType } from '../../../src/cluster/commands/table.js';
+import { openBackup } from '../../../src/manager/backups/file.js';
+import { decryptCas, restore } from '../../../src/manager/bootstrap/restore.js';
+import { startManager } from '../../../src/manager/manager.js';
+import { HANDED_BACK } from '../../../src/model/tasks/prefetch.js';
+import { VERSIONS } from '../../../src/model/versions.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { systemRandom } from '../../../src/shared/random.js';
+import { handler, register, submit } from '../../support/cluster/replicas.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { configOf, founded } from '../../support/manager/bootstrapped.js';
+import { packageRoot } from '../../support/package-root.js';
+import { waitUntil } from '../../support/wait.js';
+import { dumpDirectory } from './dump.js';
+import { writeFixtures } from './make.js';
+
+const FIXTURES = join(packageRoot(), 'test/fixtures');
+const released = readdirSync(FIXTURES).filter((name) => VERSIONS.releases.includes(name));
+
+const scratch = mkdtempSync(join(tmpdir(), 'quorate-own-'));
+t.teardown(() => rmSync(scratch, { recursive: true, force: true }));
+const ownSet = join(scratch, 'this build');
+await writeFixtures(ownSet, 'unreleased');
+
+interface Dump {
+  /** The types of the commands that are only in the log. */
+  readonly replayed: readonly string[];
+  readonly entities: Readonly<Record<string, readonly string[]>>;
+  readonly numbers: { readonly nowMs: number };
+  readonly access: { readonly cas: readonly unknown[] };
+}
+
+function unpack(t: Test, set: string, directory: string): string {
+  const folder = mkdtempSync(join(tmpdir(), 'quorate-old-'));
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+  execFileSync('tar', [
+    '--extract',
+    '--gzip',
+    '--file',
+    join(set, `${directory}.tar.gz`),
+    '--directory',
+    folder,
+  ]);
+  return join(folder, directory);
+}
+
+const readDump = (set: string, directory: string): Dump =>
+  JSON.parse(gunzipSync(readFileSync(join(set, `${directory}.json.gz`))).toString()) as Dump;
+
+t.test('there are fixtures of every supported cluster version that was released', async (t) => {
+  const changelog = readFileSync(join(packageRoot(), 'CHANGELOG.md'), 'utf8');
+  const frozen = VERSIONS.releases.filter(
+    (release) => !changelog.includes(`## ${release}\n\nNot released yet.`),
+  );
+  t.same(
+    frozen.filter((release) => !released.includes(release)),
+    [],
+  );
+});
+
+t.test('a new set has every command that users can see, and every kind of entity', async (t) => {
+  const { replayed, entities } = readDump(ownSet, 'killed');
+  t.same(
+    EVENT_ACTIONS.filter((action) => isCommandType(action) && !replayed.includes(action)),
+    ['verify'],
+    'verify would write the state, and leave nothing to replay',
+  );
+  t.same(
+    Object.keys(entities).filter((kind) => entities[kind]?.length === 0),
+    // Kinds are named by their keys. `wd/` marks a history that is being deleted, which is gone
+    // after a few batches.
+    [EVENT_LOG_KEY, FINISHED_RANGE.gte, 'wd/'],
+    'only these are not kept in memory: the dump has them as changes and tasks',
+  );
+});
+
+t.test('a new set has the records of prefetching, routes and owners', async (t) => {
+  // Records are JSON within JSON. Without the backslashes, their fields can be searched as text.
+  const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
+  const additions = [
+    '"prefetch":"waiting"',
+    '"prefetch":"lost"',
+    HANDED_BACK,
+    '"outputTimes":',
+    '"isPostponed":true',
+    '"hasProxy":true',
+    '"hosts":',
+    '"routeClaims":',
+    '"owner":"postgres"',
+  ];
+
+  t.same(
+    additions.filter((text) => !stored.includes(text)),
+    [],
+  );
+  t.match(readDump(ownSet, 'stopped').access, { nodeOwners: { m1: { token: { id: 'agent' } } } });
+});
+
+t.test('a new set has the records of the backups and restores of volumes', async (t) => {
+  const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
+  const additions = [
+    '"dump":["dump"]',
+    '"policy":false',
+    '"volumeId":"1"',
+    '"reason":"no dump"',
+    '"sealedKey":"sealed"',
+    '"phase":"loading"',
+    '"isRestored":true',
+    '"isReplaced":true',
+    '"setAsideAt":1',
+  ];
+
+  t.same(
+    additions.filter((text) => !stored.includes(text)),
+    [],
+  );
+});
+
+t.test('a new set has the optional fields of the records', async (t) => {
+  const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
+  const additions = [
+    'chunk of try 2',
+    '"wasAborted":true',
+    '"isWithdrawn":true',
+    '"abortedChildren":',
+    '"abortedSteps":"repeat"',
+    '"isJoined":false',
+    '"isJoined":true',
+    '"lastMigration":',
+    '"file":"dump.rdb"',
+    '"idleTimeoutMs":',
+    '"mayShrink":true',
+    '"collapse":',
+    '"hasOldCommand":true',
+    '"test":{',
+    '"check":"dumpChanged"',
+    '"blockingQueues":',
+    '"down":',
+    '"incident":2',
+  ];
+
+  t.same(
+    additions.filter((text) => !stored.includes(text)),
+    [],
+  );
+});
+
+t.test('a new set has the records of a probation', async (t) => {
+  const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
+  const additions = [
+    '"sticky":',
+    '"previousHandlers":["send","ship"]',
+    '"workerIds":["new-mailer"]',
+    '"hadOldWorker":true',
+    '"tallies":[{"handler":"send"',
+    '"latestFailure":{"taskId":"compared"',
+    '"mismatchWaitsUntil":',
+    '"mismatchedIds":["mismatched"]',
+  ];
+
+  t.same(
+    additions.filter((text) => !stored.includes(text)),
+    [],
+  );
+});
+
+for (const set of [ownSet, ...released.map((name) => join(FIXTURES, name))]) {
+  const name = basename(set);
+  for (const directory of ['stopped', 'killed', 'recovered', 'restored']) {
+    t.test(`${name}, ${directory}: all recorded contents can be read`, async (t) => {
+      // Newer builds may add fields, but must not change existing ones.
+      t.match(await dumpDirectory(unpack(t, set, directory)), readDump(set, directory));
+    });
+  }
+
+  t.test(
+    `${name}: replaying its log gives the same state as in the build that wrote it`,
+    async (t) => {
+      const [replayed, stored] = [readDump(set, 'killed'), readDump(set, 'stopped')];
+      t.ok(replayed.replayed.length > 40, 'all of it is in the log');
+      t.same(stored.replayed, [], 'all of it is in the records');
+      t.same({ ...replayed, replayed: [] }, stored);
+    },
+  );
+
+  t.test(
+    `${name}: its backup is restored, and the recovery key decrypts its certificate authorities`,
+    async (t) => {
+      const backup = await openBackup(join(set, 'backup'));
+      const recoveryKey = readFileSync(join(set, 'recovery-key'), 'utf8').trim();
+      t.same(decryptCas(backup.header, recoveryKey), readDump(set, 'stopped').access.cas);
+
+      const folder = mkdtempSync(join(tmpdir(), 'quorate-old-'));
+      t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+      const directory = join(folder, 'data');
+      await restore(backup, {
+        directory,
+        name: 'm1',
+        takeOver: { cas: null },
+        random: systemRandom,
+        wallMs: systemClock.wallMs(),
+      });
+
+      const { tasks, nodes, schedules, services, instances } = readDump(
+        set,
+        'restored',
+      ) as unknown as Record<string, object>;
+      t.match(await dumpDirectory(directory), { tasks, nodes, schedules, services, instances });
+    },
+  );
+
+  t.test(`${name}: a manager runs on its directory`, async (t) => {
+    const anywhere = { host: '127.0.0.1', port: 0 };
+    const { nowMs } = readDump(set, 'stopped').numbers;
+    const startedMs = systemClock.nowMs();
+    const manager = await startManager(
+      {
+        ...configOf(founded(1), 1, { clusterId: 'old' }),
+        directory: unpack(t, set, 'stopped'),
+        listen: { peer: anywhere, api: anywhere },
+      },
+      // Pretend that only a minute has passed, or everything with a due time would fire.
+      {
+        logger: silentLogger,
+        clock: { ...systemClock, wallMs: () => nowMs + 60_000 + systemClock.nowMs() - startedMs },
+      },
+    );
+    t.teardown(() => manager.stop());
+
+    const { replica } = manager;
+    await waitUntil('it leads', () => replica.leadership !== null);
+    // Every set has this name, and a task with the id `assigned`, which conflicts with the submit
+    // below.
+    t.equal(replica.state.settings.name, 'Shop');
+    t.match(
+      await replica.propose(
+        [
+          submit('assigned', { run: handler }),
+          submit('new', { run: handler }),
+          register('new', {}),
+        ],
+        100,
+      ),
+      [{ code: 'taskConflict' }, { code: 'submitted' }, { code: 'registered' }],
+    );
+  });
+}

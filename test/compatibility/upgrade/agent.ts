@@ -1,0 +1,100 @@
+/** An application with an embedded agent is upgraded by installing the package and restarting. */
+import { type ChildProcess, fork } from 'node:child_process';
+import { on, once } from 'node:events';
+import { join } from 'node:path';
+import type { QuorateClient } from '../../../src/client/index.js';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
+import type { Call } from './agent-app.js';
+import { Machine, type Release, readReleaseNumber } from './machine.js';
+import { Workload } from './workload.js';
+
+t.setTimeout(0);
+
+/** A client whose calls are made by the client inside the application. */
+function toRemoteClient(app: ChildProcess): QuorateClient {
+  let count = 0;
+  const send = async (call: Call): Promise<unknown> => {
+    app.send(call);
+    for await (const [{ id, value, error }] of on(app, 'message', { close: ['exit'] }))
+      if (id === call.id) return error === undefined ? value : Promise.reject(new Error(error));
+    throw new Error(`the application has ended during ${call.path.join('.')}`);
+  };
+
+  const createProxy = (path: string[]): unknown =>
+    new Proxy(() => {}, {
+      get: (_, name) => createProxy([...path, String(name)]),
+      apply: (_, __, args) => send({ id: ++count, path, args }),
+    });
+  return createProxy([]) as QuorateClient;
+}
+
+/** With `overlaps`, the next process starts before the previous one stops, as in `pm2 reload`. */
+async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
+  const folder = temporary(t);
+  const machine = new Machine(folder, 'app');
+
+  const start = async (upgradeAfter: string): Promise<ChildProcess> => {
+    const child = fork(join(machine.folder, 'agent-app.js'), [upgradeAfter], {
+      serialization: 'advanced',
+    });
+    t.teardown(() => void child.kill('SIGKILL'));
+    const [event] = await Promise.race([once(child, 'message'), once(child, 'exit')]);
+    if (event !== 'ready') throw new Error(`the application has ended with ${event}`);
+    return child;
+  };
+  const stop = async (child: ChildProcess): Promise<void> => {
+    child.kill('SIGTERM');
+    t.same(await once(child, 'exit'), [0, null], 'it stops cleanly');
+  };
+
+  let app = await start('1d');
+  const work = new Workload(folder, toRemoteClient(app));
+  const listNodes = async () => (await work.client.nodes.list()).map(({ id }) => id);
+  const nodes = await waitFor('the node', async () => {
+    const ids = await listNodes();
+    return ids.length > 0 && ids;
+  });
+
+  const restart = async (upgradeAfter: string): Promise<void> => {
+    await work.addLoad();
+    await work.ledger.allowInterruptions(/./, async () => {
+      const previous = app;
+      if (!overlaps) await stop(previous);
+      app = await start(upgradeAfter);
+      work.client = toRemoteClient(app);
+      await work.addLoad();
+      if (overlaps) await stop(previous);
+    });
+  };
+
+  const changeRelease = async (release: Release, upgradeAfter: string): Promise<void> => {
+    await work.startEndless(release === 'new' ? 'old' : 'new');
+    machine.install(release);
+    await restart(upgradeAfter);
+    await work.enterStage(t, release);
+    t.match(await work.client.cluster.get(), { version: readReleaseNumber(release) });
+  };
+
+  await work.enterStage(t, 'old');
+  await changeRelease('new', '1d');
+  await changeRelease('old', '1d');
+  await changeRelease('new', '1s');
+  await waitFor('the new cluster version to take effect by itself', async () => {
+    const { clusterVersion } = await work.client.cluster.get();
+    return clusterVersion.number === getNewestVersion(VERSIONS);
+  });
+
+  // The agent must also come back from the records of the new cluster version.
+  await restart('1s');
+  await work.drainAndJudge(t);
+  if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');
+  const crashed = (await work.client.nodes.list()).filter(({ crashes }) => crashes !== undefined);
+  t.same(crashed, [], 'a restart is no crash');
+  await stop(app);
+}
+
+t.test('an embedded agent needs only a restart', { timeout: 0 }, (t) => checkAgent(t, false));
+t.test('its old and its new process may overlap', { timeout: 0 }, (t) => checkAgent(t, true));

@@ -1,0 +1,14 @@
+import { type ListParts, REPLICATION } from '../../runner/checks/part.js';
+import { DOCKER } from '../../runner/checks/tools.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'upgrade-baseline',
+    what: 'A real cluster of the previous release (or of BASE=revision) is upgraded under load, and rolled back.',
+    tier: 'gate',
+    guards: [...REPLICATION, 'test/compatibility/upgrade', 'bench/baseline'],
+    command: ['bash', 'test/compatibility/upgrade/run.sh'],
+    tools: [...DOCKER, 'traefik', 'pebble', 'minio', 'git'],
+    variables: ['BASE', 'BASE_BUILD'],
+  },
+];

@@ -1,0 +1,200 @@
+/** Follows docs/operations/upgrade.md on a cluster under load: up, back, up again, and finish. */
+import { join } from 'node:path';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
+import { skipWithout } from '../../support/backups/stores.js';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { NO_HTTPS } from '../../support/e2e/https.js';
+import { startTraefik } from '../../support/e2e/traefik.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
+import { describeApplication } from './application.js';
+import { ContainerWatch } from './containers.js';
+import { type Deployment, MANAGERS, startDeployment } from './deployment.js';
+import { LastingFeatures } from './lasting-features.js';
+import { type Release, readReleaseNumber } from './machine.js';
+import { checkTasks, startCopy } from './restored-copy.js';
+import type { Stage } from './stage.js';
+import { Submitter } from './submitter.js';
+import { repeat, Workload } from './workload.js';
+
+t.setTimeout(0);
+
+async function get(url: string): Promise<string> {
+  const response = await fetch(url, { signal: AbortSignal.timeout(30_000) });
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${url} responds with ${response.status}: ${text}`);
+  return text;
+}
+
+/** What the steps of the upgrade share. */
+interface Upgrade {
+  readonly deployment: Deployment;
+  readonly work: Workload;
+  readonly containers: ContainerWatch;
+  readonly submitter: Submitter;
+}
+
+/** Runs after every step. */
+async function verify(t: Test, upgrade: Upgrade, stage: string): Promise<void> {
+  const { deployment, work, containers } = upgrade;
+  const { outcome } = JSON.parse(await work.easeDuring(deployment.run('m1', 'verify', '--json')));
+  t.equal(outcome, 'consistent', `at ${process.uptime().toFixed()} s the managers agree: ${stage}`);
+  await containers.check(t, stage);
+}
+
+async function changeManagers(t: Test, upgrade: Upgrade, release: Release): Promise<void> {
+  const { cluster, run, restartManager } = upgrade.deployment;
+  const leader = await cluster.leader();
+  for (const id of [...MANAGERS.filter((id) => id !== leader), leader]) {
+    await run(`m${id}`, 'managers', 'ok-to-stop', `m${id}`, '--wait', '5m');
+    await upgrade.submitter.submitDuring(async () => (await restartManager(id, release)).ready);
+    const { version } = await cluster.client.cluster.getAt(cluster.addressOf(id));
+    t.equal(version, readReleaseNumber(release));
+    await upgrade.submitter.checkSocket();
+    await verify(t, upgrade, `m${id} is ${release}`);
+  }
+}
+
+async function changeWorker(t: Test, upgrade: Upgrade, node: NetworkNode, release: Release) {
+  const { deployment, work } = upgrade;
+  await work.ledger.allowInterruptions(new RegExp(node.name), () =>
+    deployment.restartWorker(node, release),
+  );
+  await verify(t, upgrade, `${node.name} is ${release}`);
+}
+
+async function finish(t: Test, upgrade: Upgrade): Promise<void> {
+  const { cluster, clients, run, restartManager } = upgrade.deployment;
+  const client = clients.new;
+  const { number } = (await client.cluster.get()).clusterVersion;
+  if (number === getNewestVersion(VERSIONS)) return t.comment('the cluster version stays');
+
+  t.match(await run('m1', 'status'), /^upgrade .* can come back until /m);
+  await run('m1', 'upgrade', 'finish');
+  t.match(await client.cluster.get(), { clusterVersion: { number: getNewestVersion(VERSIONS) } });
+  await verify(t, upgrade, 'the upgrade is finished');
+
+  const leader = await cluster.leader();
+  const refused = await restartManager(leader, 'old');
+  t.match(await cluster.stopsItself(refused), { code: 78 }, 'the old release cannot come back');
+  t.match(refused.lastLines(), /Start Quorate \S+ or a newer release/);
+  await (await restartManager(leader, 'new')).ready;
+}
+
+/** The guide's way back from a finished upgrade begins with this backup. */
+async function checkBackup(t: Test, { folder, clients, run }: Deployment): Promise<void> {
+  const file = join(folder, 'before-upgrade.backup');
+  const before = await clients.old.listTasks();
+  await run('m1', 'backup', file);
+  await t.test('the new release restores the backup of the old release', async (t) => {
+    await checkTasks(t, (await startCopy(t, file)).client, before);
+  });
+}
+
+async function checkUpgrade(t: Test): Promise<void> {
+  const deployment = await startDeployment(t);
+  const { folder, cluster, clients, nodes, run, apply, applyTraefik } = deployment;
+
+  let webVersion = 1;
+  const { token } = await clients.old.tokens.create({ name: 'traefik', role: 'metrics' });
+  await clients.old.secrets.set('traefik', { TOKEN: token, CA: await run('m1', 'ca', '--json') });
+  await Promise.all([apply(describeApplication(webVersion)), applyTraefik('old')]);
+
+  // The requests go through a second Traefik, which serves plain HTTP and does not retry.
+  const proxyFolder = temporary(t);
+  await run('m1', 'prometheus', proxyFolder);
+  const url = await startTraefik(t, cluster, proxyFolder);
+  const untilServed = (path: string) => waitFor(path, () => get(url + path).catch(() => null));
+  await untilServed('/site');
+  let visits = Number(await untilServed('/web'));
+
+  const work = new Workload(folder, clients.old);
+  const loads = {
+    'rounds of submits': repeat(t, 500, () => work.addLoad()),
+    'requests to programs': repeat(t, 50, () => get(`${url}/site`)),
+    'requests to containers': repeat(t, 50, () => get(`${url}/web`).then(() => visits++)),
+  };
+
+  const containers = new ContainerWatch(t, deployment);
+  const submitter = new Submitter(t, cluster, work.ledger);
+  const upgrade: Upgrade = { deployment, work, containers, submitter };
+  const applyFiles = () =>
+    Promise.all([apply(describeApplication(webVersion)), applyTraefik('old')]);
+
+  const lastingFeatures = new LastingFeatures(t, deployment);
+  const checkFeatures = async (stage: Stage): Promise<void> => {
+    t.comment(`the features with ${JSON.stringify(stage)}`);
+    await lastingFeatures.check(stage);
+  };
+
+  await lastingFeatures.prepare();
+  await work.enterStage(t, 'old');
+  await verify(t, upgrade, 'before the upgrade');
+  await checkBackup(t, deployment);
+
+  for (const release of ['new', 'old', 'new'] as const) {
+    const previous = release === 'new' ? 'old' : 'new';
+    for (const { name } of nodes) await work.startEndless(previous, name);
+    await changeManagers(t, upgrade, release);
+    await checkFeatures({ managers: release, worker: previous, isFinished: false });
+    for (const node of nodes) await changeWorker(t, upgrade, node, release);
+
+    work.client = clients[release];
+    if (release === 'old')
+      t.match(await work.client.cluster.get(), { clusterVersion: { next: null } });
+
+    webVersion += 1;
+    await Promise.all([work.enterStage(t, release), applyFiles()]);
+    await containers.noteUpdate();
+    await checkFeatures({ managers: release, worker: release, isFinished: false });
+    await verify(t, upgrade, `all is ${release}, and the application was updated`);
+  }
+
+  await finish(t, upgrade);
+  await applyFiles();
+
+  // Old clients and workers must also work with the new cluster version.
+  work.client = clients.old;
+  await work.enterStage(t, 'new');
+  await verify(t, upgrade, 'the files were applied once more');
+
+  const useOldWorker = async (): Promise<void> => {
+    for (const release of ['old', 'new'] as const) {
+      await changeWorker(t, upgrade, nodes[0] as NetworkNode, release);
+      await checkFeatures({ managers: 'new', worker: release, isFinished: true });
+    }
+  };
+  await Promise.all([work.outlastQuota(), useOldWorker()]);
+
+  for (const [name, stop] of Object.entries(loads)) {
+    const { count, errors } = await stop();
+    t.same(errors.slice(0, 10), [], `${errors.length} of ${count} ${name} have failed`);
+  }
+  const versions = { 'shop.site': 1, 'shop.db': 1, 'shop.web': webVersion, 'traefik.proxy': 1 };
+  for (const [id, version] of Object.entries(versions))
+    t.match(await clients.new.services.get(id), { version, failureCount: 0 });
+
+  for (const { name } of nodes)
+    t.equal((await clients.new.nodes.get(name)).crashes, undefined, 'a restart is no crash');
+
+  await lastingFeatures.cleanUp();
+  await work.drainAndJudge(t);
+
+  // The records that only the new cluster version has must also survive a restart.
+  await changeManagers(t, upgrade, 'new');
+  await verify(t, upgrade, 'every task has ended');
+
+  await run('m1', 'services', 'restart', 'shop.db');
+  await clients.new.services.waitFor('shop.db');
+  t.equal(
+    Number(await untilServed('/web')),
+    visits + 1,
+    'a new database has the address and the data',
+  );
+  cluster.assertNobodyDied();
+}
+
+const skip = NO_HTTPS || skipWithout('minio');
+if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
+  t.test('a cluster is upgraded without a stop', { skip, timeout: 0 }, checkUpgrade);

@@ -1,0 +1,72 @@
+/**
+ * A client of this build that submits one task after the other, and therefore uses a submit socket.
+ * The client lives through every change of release.
+ */
+import { QuorateClient } from '../../../src/client/index.js';
+import { SubmitTransport } from '../../../src/client/transport/submit-socket.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import type { Test } from '../../support/exact-tap.js';
+import type { LocalCluster } from '../../support/local-cluster.js';
+import { waitFor } from '../../support/wait.js';
+import type { Ledger } from './ledger.js';
+import { repeat } from './workload.js';
+
+const HOUR_MS = 3_600_000;
+
+class ObservedTransport extends SubmitTransport {
+  /** Where the latest submit went, and whether it used a socket. */
+  lastSubmit = { address: '', usedSocket: false };
+
+  protected override callWithoutHttp: SubmitTransport['callWithoutHttp'] = (address, ...rest) => {
+    const call = super.callWithoutHttp(address, ...rest);
+    if (rest[0] === 'submitTasks') this.lastSubmit = { address, usedSocket: call !== null };
+    return call;
+  };
+}
+
+export class Submitter {
+  readonly #t: Test;
+  readonly #ledger: Ledger;
+  readonly #transport: ObservedTransport;
+  readonly #client: QuorateClient;
+  /** The transport's clock stands still, so even the submits of a slow machine count as frequent. */
+  #nowMs = 0;
+  #count = 0;
+
+  constructor(t: Test, { addresses, credentials }: LocalCluster, ledger: Ledger) {
+    const clock = { ...systemClock, nowMs: () => this.#nowMs };
+    this.#t = t;
+    this.#ledger = ledger;
+    this.#transport = new ObservedTransport(credentials.token, clock);
+    this.#client = new QuorateClient({ managers: addresses, transport: this.#transport });
+    t.teardown(() => this.#client.close().then(() => this.#transport.close()));
+  }
+
+  /** The ledger will check that each of these tasks has run once. */
+  async #submit(): Promise<void> {
+    const id = `frequent-${++this.#count}`;
+    await this.#client.submit('echo', id, { id, headers: { trace: id } });
+    this.#ledger.expected.set(id, { value: [id, {}, id], effects: ['run'] });
+  }
+
+  /** Keeps submitting while a manager restarts. The socket is open before the restart. */
+  async submitDuring(restart: () => Promise<unknown>): Promise<void> {
+    await this.checkSocket();
+
+    const stop = repeat(this.#t, 50, () => this.#submit());
+    await restart();
+    const { count, errors } = await stop();
+    this.#t.same(errors, [], `${errors.length} of ${count} frequent submits have failed`);
+  }
+
+  /** The client must get a socket from the managers of both releases. */
+  async checkSocket(): Promise<void> {
+    // This ends the pause that follows if a manager has stopped while the socket was opening.
+    this.#nowMs += HOUR_MS;
+    const submitAndLook = () => this.#submit().then(() => this.#transport.lastSubmit.usedSocket);
+    await waitFor('a submit over a socket', submitAndLook);
+
+    const { version } = await this.#client.cluster.getAt(this.#transport.lastSubmit.address);
+    this.#t.pass(`a socket to a manager of ${version}`);
+  }
+}

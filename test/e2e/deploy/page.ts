@@ -1,0 +1,32 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot } from '../../support/package-root.js';
+
+/** Extracts the commands from docs/operations/setup.md. */
+
+export interface Typed {
+  /** The machine's address. */
+  readonly on: string;
+  readonly command: string;
+}
+
+function section(heading: string): string {
+  const page = readFileSync(join(packageRoot(), 'docs/operations/setup.md'), 'utf8');
+  const found = page.split(/^## /m).find((each) => each.startsWith(heading));
+  if (found === undefined) throw new Error(`docs/operations/setup.md has no section "${heading}"`);
+  return found;
+}
+
+/** Lines of the first block of commands under a heading. */
+export const commandsUnder = (heading: string): string[] =>
+  /\n```sh\n([\s\S]*?)\n```/.exec(section(heading))?.[1]?.split('\n') ?? [];
+
+/** All blocks of commands under a heading, including its subsections. */
+export const scriptsUnder = (heading: string): string[] =>
+  [...section(heading).matchAll(/\n```sh\n([\s\S]*?)\n```/g)].map(([, script = '']) => script);
+
+/** The commands for three machines, in their order. */
+export const commandsOfMachines = (): Typed[] =>
+  [
+    ...section('Three machines').matchAll(/\nOn ([\d.]+)(?: again)?:\n\n```sh\n([\s\S]*?)\n```/g),
+  ].flatMap(([, on = '', block = '']) => block.split('\n').map((command) => ({ on, command })));

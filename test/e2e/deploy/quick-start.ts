@@ -1,0 +1,92 @@
+import { spawnSync } from 'node:child_process';
+import { CANNOT_RUN } from '../../runner/checks/part.js';
+import { Machines } from './machines.js';
+import { commandsOfMachines } from './page.js';
+
+/**
+ * A long test that runs the commands of docs/operations/setup.md verbatim on three machines, and checks
+ * the result.
+ */
+
+const PROMISED_MS = 5 * 60_000;
+const MAX_COMMANDS = 12;
+
+async function main(): Promise<void> {
+  const commands = commandsOfMachines();
+  if (commands.length === 0 || commands.length > MAX_COMMANDS)
+    throw new Error(
+      `docs/operations/setup.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`,
+    );
+
+  const addresses = [...new Set(commands.map(({ on }) => on))];
+  const [first] = addresses as [string];
+  const machines = new Machines(addresses);
+  const startedMs = performance.now();
+  const seconds = (): string => `${((performance.now() - startedMs) / 1000).toFixed(1)} s`;
+
+  try {
+    for (const { on, command } of commands) {
+      process.stdout.write(`${seconds()}  ${on}$ ${command}\n`);
+      const { code, said: output } = await machines.type(on, command);
+      if (code !== 0) throw new Error(`${on}: ${command}\nended with ${code}: ${output}`);
+    }
+
+    const until = async (
+      what: string,
+      command: string,
+      wanted: (output: string) => boolean,
+    ): Promise<void> => {
+      for (;;) {
+        const { said: output } = await machines.type(first, command);
+        if (wanted(output)) break;
+        if (performance.now() - startedMs > PROMISED_MS)
+          throw new Error(`no ${what} within five minutes; ${command} said:\n${output}`);
+        await new Promise((resolve) => setTimeout(resolve, 500));
+      }
+      process.stdout.write(`${seconds()}  ${what}\n`);
+    };
+    const count = (output: string, word: RegExp): number => (output.match(word) ?? []).length;
+
+    await until(
+      'three managers that vote',
+      'quorate managers --json',
+      (output) => count(output, /"role":"(?:leader|follower)"/g) === 3,
+    );
+    await until('a task that ran', 'quorate run --quiet -- echo hello', (output) =>
+      /(?:^|\n)hello\n/.test(`${output}\n`),
+    );
+    await until(
+      'two workers',
+      'quorate nodes --json',
+      (output) => count(output, /"state":"ready"/g) === 2,
+    );
+
+    const probe = `quorate run --quiet -- sh -c 'cd /var/lib/quorate && echo "$(id -un) reads $(find . -type f -readable 2>/dev/null | wc -l) files"'`;
+    await until('a program that can read no key and no data', probe, (output) =>
+      /(nobody|quorate-task) reads 0 files/.test(output),
+    );
+
+    const query = `node -e "fetch('http://127.0.0.1:9090/api/v1/query?query=up').then((answer) => answer.text()).then(console.log, console.log)"`;
+    await until(
+      'five processes whose metrics Prometheus reads',
+      query,
+      (output) =>
+        count(output, /"component":"(?:manager|worker)"[^}]*\},"value":\[[\d.]+,"1"\]/g) === 5,
+    );
+    await until(
+      'alerts',
+      query.replace('query?query=up', 'rules'),
+      (output) => count(output, /"type":"alerting"/g) > 0 && !output.includes('"health":"err"'),
+    );
+  } finally {
+    machines.close();
+  }
+}
+
+const missing =
+  Machines.missing() ??
+  (spawnSync('prometheus', ['--version']).status === 0 ? null : 'prometheus is not installed');
+if (missing !== null) {
+  process.stderr.write(`${missing}\n`);
+  process.exitCode = CANNOT_RUN;
+} else await main();

@@ -1,0 +1,32 @@
+import { type ListParts, runProgram, runTests } from '../../runner/checks/part.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'readme',
+    what: 'The examples of README.md are typed in an empty project with the packed file, and print what the page shows.',
+    tier: 'gate',
+    guards: ['src/cli', 'src/terminal', 'src/agent', 'README.md'],
+    command: runTests(['e2e/package/readme.long']),
+    // The first page that people read must work on the oldest release that we support.
+    nodeRelease: 20,
+  },
+  {
+    name: 'package',
+    what: 'The packed file can be installed, and the tutorial works with that file.',
+    tier: 'gate',
+    members: [
+      {
+        name: 'tutorial',
+        what: 'docs/tutorial.md is followed with the packed file, and prints what the page shows.',
+        guards: ['src/cli', 'src/terminal', 'docs/tutorial.md'],
+        command: runTests(['e2e/package/tutorial.long']),
+      },
+      {
+        name: 'install',
+        what: 'The packed file is installed and used on each supported release of Node.js.',
+        guards: ['src/build', 'package.json', 'package-lock.json', 'test/e2e/package'],
+        command: runProgram('e2e/package/main'),
+      },
+    ],
+  },
+];

@@ -1,0 +1,130 @@
+/**
+ * Types the examples of README.md as they stand, in an empty project, with the packed file. A
+ * `text` block is what the command before it prints. Needs the npm registry and the ports 7101 to 7103.
+ */
+
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import { BLOCKS } from '../../support/e2e/pages.js';
+import t from '../../support/exact-tap.js';
+import { usePackedFile } from '../../support/own-package.js';
+import { packageRoot } from '../../support/package-root.js';
+import { waitFor } from '../../support/wait.js';
+import { expectCleanupAfterCtrlC } from './ctrl-c.js';
+import { getNpmEnvironment, toPattern } from './examples.js';
+import { Job } from './job.js';
+
+t.setTimeout(600_000);
+
+const README = BLOCKS.filter(({ page }) => page === 'README.md');
+const EXAMPLES = ['A job', 'More examples', 'A workflow', 'A service', 'A stream'];
+
+const toCommands = (text: string): string[] =>
+  text
+    .trim()
+    .split('\n')
+    .map((line) => line.replace(/ {2,}#.*/, ''));
+
+/** The elements of an array run in parallel, so their lines come in any order. */
+const sortShards = (output: string): string =>
+  output.replace(/(?:^\w+:\d+ \| .*\n)+/gm, (lines) =>
+    lines
+      .split(/(?<=\n)/)
+      .sort()
+      .join(''),
+  );
+
+const skip = await skipIfDefaultPortsAreTaken();
+
+t.test('the examples of README.md print what it shows', { skip }, async (t) => {
+  const home = temporary(t);
+  const project = join(home, 'try-quorate');
+  const env = { PATH: process.env['PATH'], HOME: home, ...getNpmEnvironment() };
+
+  // A terminal shows both streams.
+  const start = (script: string, cwd = project): Job => {
+    const job = new Job(`exec 2>&1\n${script}`, cwd, env);
+    t.teardown(() => job.stop('SIGINT'));
+    return job;
+  };
+  const run = async (command: string): Promise<string> => {
+    const job = start(command);
+    if (!command.includes('quorate agent')) return job.finish();
+    return job.until('the agent', () => /^agent \S+ serves/m.test(job.stdout) && job.stdout);
+  };
+  const getBlocks = (title: string): string[] =>
+    README.filter(({ heading }) => heading === title).map(({ text }) => text);
+  chmodSync(home, 0o755);
+
+  const commands = toCommands(usePackedFile(getBlocks('Install').join(''), '~'));
+  // After the first publication, the README no longer packs the file by itself.
+  const isPack = (command: string): boolean => command.startsWith('npm pack');
+  const pack = commands.find(isPack) ?? 'npm pack --pack-destination ~';
+  const install = commands.filter((command) => !isPack(command));
+  // Other tests use this build, so it must not be made again.
+  const packed = await start(`${pack} --ignore-scripts`, packageRoot()).finish();
+  t.match(packed, /^\S+\.tgz\n$/, 'npm pack prints one line');
+  await start(install.join('\n'), home).finish();
+
+  const [servers, scrape = '', shown, stop] = getBlocks('Three managers, a worker and a scrape');
+  // This shell starts the servers, waits for Enter, and runs the README's command that stops them.
+  // `set -m` gives it job control, as in a terminal.
+  const cluster = start(`set -m\ntrap '${stop}' EXIT\n${servers}read`);
+  await cluster.until('the worker', () => cluster.stdout.includes('is registered'));
+  t.equal(await run(scrape), shown);
+  cluster.pressEnter();
+  await cluster.finish();
+
+  // Compare each `text` block, and run each `sh` block. Any other block is a file, whose name is in
+  // the comment on its first line.
+  const compared: string[] = [];
+  let output = '';
+  for (const { heading, language, text } of README) {
+    if (!EXAMPLES.includes(heading)) continue;
+    if (language === 'text') {
+      t.match(sortShards(output), toPattern(text), heading);
+      compared.push(heading);
+    } else if (language === 'sh')
+      for (const command of toCommands(text)) output = await run(command);
+    else writeFileSync(join(project, /^(?:#|\/\/) (\S+)\n/.exec(text)?.[1] as string), text);
+  }
+  t.same(compared, ['A job', 'A workflow', 'A service']);
+  t.equal(await run('npx tsx answer.mts'), 'Hello\nAda\n', 'A stream');
+
+  // The last shell block has printed the addresses of its service's two instances.
+  const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
+  const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
+  t.same(await Promise.all(responses), ['hello', 'hello']);
+
+  await expectCleanupAfterCtrlC(t, project);
+
+  t.comment('the job example without its last line, under a file watcher');
+  const file = join(project, 'resize.mts');
+  const program = readFileSync(file, 'utf8').replace('await close();', '');
+  writeFileSync(file, program);
+  const watcher = spawn('node_modules/.bin/tsx', ['watch', file], { cwd: project });
+  const exited = once(watcher, 'exit');
+  t.teardown(() => watcher.kill() && exited);
+
+  output = '';
+  for (const stream of [watcher.stdout, watcher.stderr])
+    stream.on('data', (text) => {
+      output += text;
+    });
+
+  for (const width of ['640', '641', '642']) {
+    if (width !== '640') writeFileSync(file, program.replace('640', width));
+    const line = `a.jpg is ${width} pixels wide`;
+    await t.resolves(
+      waitFor(
+        line,
+        () => output.includes(line),
+        () => output,
+      ),
+    );
+  }
+});

@@ -1,0 +1,137 @@
+import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
+import { Replies } from '../../../src/manager/api/http/replies.js';
+import { LocalServer } from '../../../src/manager/api/local.js';
+import { createMetrics } from '../../../src/manager/metrics/create-metrics.js';
+import type { Replica } from '../../../src/manager/replica/replica.js';
+import { createWriteHistogram } from '../../../src/manager/timed-storage.js';
+import type { Histogram } from '../../../src/metrics/histogram.js';
+import type { RouteName } from '../../../src/protocol/routes.js';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import {
+  VirtualCluster,
+  type VirtualClusterOptions,
+  type VirtualManager,
+} from '../../support/manager/virtual-cluster.js';
+import { ServiceCluster } from '../../support/services/service-cluster.js';
+import { Recording, SCRAPE_MS } from './recording.js';
+
+export const JOB = { run: { type: 'handler', name: 'work' } } as const;
+
+/** The API and the metrics of a manager. The figures of the peer port are not in any query. */
+function createShell(manager: VirtualManager, writeSeconds: Histogram) {
+  const {
+    replica,
+    handlers,
+    process: { clock },
+  } = manager;
+  const { work } = replica;
+  const { maxBodyBytes } = manager.config.limits;
+  const replies = new Replies(silentLogger, clock, work, maxBodyBytes);
+  const bodies = new BodyBudget(maxBodyBytes);
+  const page = createMetrics({
+    replica,
+    clock,
+    writeSeconds,
+    version: 'test',
+    responses: replies.counts,
+    backups: null,
+    alertSources: { replica, config: manager.config },
+    http: () => null,
+    transport: { peersConnected: 0, stats: { connectionsOpened: 0, rejected: {} } } as never,
+    disk: {
+      get space() {
+        return replica.monitor.disk();
+      },
+      usedBytes: () => 0,
+    } as never,
+  });
+  page.register(replies.seconds);
+
+  return {
+    page,
+    server: new LocalServer({ handlers, work, authorizer: null, bodies, replies, clock }),
+  };
+}
+
+/** Managers and fake workers on virtual time, whose metrics are recorded as time passes. */
+export class ScrapedCluster extends ServiceCluster {
+  readonly recording = new Recording(this.sim.leader.process.clock.wallMs() + SCRAPE_MS);
+  readonly #shells = new Map<Replica, ReturnType<typeof createShell>>();
+  #writes: Histogram[] = [];
+  #dueMs = this.nowMs;
+
+  static async start(options: VirtualClusterOptions): Promise<ScrapedCluster> {
+    const writes: Histogram[] = [];
+    const timeWrites = (id: number): Histogram => {
+      writes[id] = createWriteHistogram();
+      return writes[id];
+    };
+    const cluster = new ScrapedCluster(await VirtualCluster.open({ ...options, timeWrites }));
+    cluster.#writes = writes;
+    return cluster;
+  }
+
+  /** Lets `minutes` pass, and records a scrape of all managers every `SCRAPE_MS`. */
+  async run(minutes: number, everySecond: () => unknown = () => {}): Promise<void> {
+    for (let ms = 1000; ms <= minutes * 60_000; ms += 1000) {
+      await everySecond();
+      this.#dueMs += 1000;
+      await this.elapse(1);
+      if (this.#dueMs > this.nowMs) await this.sim.elapse(this.#dueMs - this.nowMs);
+
+      if (ms % SCRAPE_MS > 0) continue;
+      const targets = this.sim.managers.map(async (manager) => ({
+        component: 'manager' as const,
+        name: manager.config.name,
+        page: manager.up ? await this.#getShell(manager).page.scrapeOwn() : null,
+      }));
+      this.recording.add(await Promise.all(targets));
+    }
+  }
+
+  /** Sends a request that counts in the metrics of the API, and ignores its response. */
+  send(route: RouteName, body: object, manager = this.sim.leader): void {
+    const call = { id: 1, route, params: {}, query: {}, authorization: undefined };
+    this.#getShell(manager).server.connect(() => {})({
+      type: 'call',
+      ...call,
+      body: JSON.stringify(body),
+    });
+  }
+
+  async submit(count: number, options: Partial<TaskRequest> = {}): Promise<void> {
+    await this.call('submitTasks', {
+      body: Array.from({ length: count }, () => ({ ...JOB, ...options })),
+    });
+  }
+
+  /** Ends all attempts. Those on the nodes in `failing` fail. */
+  async finish(...failing: string[]): Promise<void> {
+    for (const worker of this.workers.values()) {
+      const outcome = failing.includes(worker.id)
+        ? { state: 'failed', result: { error: 'broken' } }
+        : { state: 'succeeded', result: {} };
+      const items = Array.from(worker.attempts.values(), ({ taskId, epoch }) => ({
+        taskId,
+        epoch,
+        ...outcome,
+      }));
+      worker.attempts.clear();
+      await this.report(worker, items);
+    }
+  }
+
+  async restart(manager: VirtualManager): Promise<void> {
+    if (manager.up) this.sim.crash(manager);
+    await this.sim.wait(this.sim.boot(manager));
+  }
+
+  #getShell(manager: VirtualManager) {
+    const shell =
+      this.#shells.get(manager.replica) ??
+      createShell(manager, this.#writes[manager.id] as Histogram);
+    this.#shells.set(manager.replica, shell);
+    return shell;
+  }
+}

@@ -1,0 +1,10 @@
+/**
+ * Plays each scenario of this folder. See README.md.
+ *
+ * A scenario measures some figures, and `checkPlay` asserts that each is within its bound.
+ */
+import t from '../../support/exact-tap.js';
+import { checkPlay } from './check.js';
+import { loadScenarios } from './scenario.js';
+
+for (const scenario of await loadScenarios()) t.test(scenario.name, (t) => checkPlay(t, scenario));

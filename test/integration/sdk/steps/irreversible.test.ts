@@ -1,0 +1,194 @@
+/** Steps with the option `irreversible` (docs/guides/steps.md#irreversible-steps). */
+import type { HandlerContext, StepContext } from '../../../../src/index.js';
+import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import t from '../../../support/exact-tap.js';
+import { containing } from '../../../support/pattern.js';
+import { openFleet } from '../../../support/probation/fleet.js';
+import { raise, START } from '../../../support/sdk/step-cluster.js';
+import { refuse, startSaga } from './saga-cluster.js';
+
+const IRREVERSIBLE = { irreversible: true };
+
+for (const cause of ['cancel', 'deadline'] as const) {
+  const ending = cause === 'cancel' ? 'cancelled' : 'failed';
+
+  for (const isRefused of [false, true])
+    t.test(`a ${cause} lets the step run to its end (refused: ${isRefused})`, async (t) => {
+      const { cluster, client, log, submit, work, undo, stateAfter } = await startSaga(t);
+      const ship = async ({ signal }: StepContext) => {
+        await cluster.sleep('10s');
+        log.push(signal.aborted ? 'aborted' : 'ship');
+        if (isRefused) refuse();
+      };
+      await submit(
+        async (_, context) => {
+          await work(context, 'charge');
+          await context.step('ship', ship, { ...IRREVERSIBLE, undo: undo('ship') });
+          await work(context, 'mail');
+        },
+        cause === 'deadline' ? { deadline: START + 5000 } : {},
+      );
+
+      await cluster.advance('5s');
+      if (cause === 'cancel') await client.cancel('main');
+      t.same(await stateAfter('1m'), isRefused ? ['failed', 'done'] : [ending, undefined]);
+      t.same(log, ['charge', 'ship', ...(isRefused ? ['-ship', '-charge'] : [])]);
+    });
+}
+
+t.test('a cancel before the step undoes the task', async (t) => {
+  const { cluster, client, log, effect, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await context.sleep('pack', '1h');
+    await context.step('ship', effect('ship'), IRREVERSIBLE);
+  });
+
+  await cluster.advance('1m');
+  await client.cancel('main');
+  t.same(await stateAfter('2h'), ['cancelled', 'done']);
+  t.same(log, ['charge', '-charge']);
+});
+
+t.test('only the later steps are undone, and the task never counts as undone', async (t) => {
+  const { cluster, client, log, broken, effect, submit, work, undo, stateAfter } =
+    await startSaga(t);
+  broken.add('insure');
+  await submit(async (_, context) => {
+    await Promise.all([
+      context.step('charge', () => cluster.sleep('10s'), { undo: undo('charge') }),
+      context.step('ship', effect('ship'), { ...IRREVERSIBLE, undo: undo('ship') }),
+    ]);
+    await work(context, 'insure').then(refuse);
+  });
+  t.same(await stateAfter('1m'), ['failed', 'outstanding']);
+
+  broken.clear();
+  await client.retry('main');
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.same(log, ['ship', 'insure', '-insure']);
+  t.same(await client.listTasks({ undo: 'done' }), []);
+  await t.rejects(client.retry('main'), { message: containing('after its irreversible step') });
+});
+
+t.test('the task does not count as undone after continueAsNew either', async (t) => {
+  const { log, effect, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (hasShipped, context) => {
+    if (hasShipped) return work(context, 'insure').then(refuse);
+    await context.step('ship', effect('ship'), IRREVERSIBLE);
+    return context.continueAsNew(true);
+  });
+
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.same(log, ['ship', 'insure', '-insure']);
+});
+
+t.test('a deploy can neither add an undo to earlier steps nor take the option back', async (t) => {
+  const { client, log, effect, submit, undo, stateAfter } = await startSaga(t);
+  let isDeployed = false;
+  await submit(async (_, { step }) => {
+    await step('charge', effect('charge'), isDeployed ? { undo: undo('charge') } : {});
+    await step('ship', effect('ship'), isDeployed ? { undo: undo('ship') } : IRREVERSIBLE);
+    await step('mail', refuse);
+  });
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+
+  isDeployed = true;
+  await client.retry('main');
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.same(log, ['charge', 'ship']);
+});
+
+t.test('the step counts even if its value cannot be stored', async (t) => {
+  const { submit, work, stateAfter, getError } = await startSaga(t);
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await context.step('ship', () => new Map([[1, 2]]), IRREVERSIBLE);
+  });
+
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.match(await getError(), containing('Map'));
+});
+
+t.test('after a lost worker and a cancel, the step runs again to learn its outcome', async (t) => {
+  const { cluster, client, log, submit, work, stateAfter } = await startSaga(t, {
+    handlerWait: 20,
+  });
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    const ship = ({ signal }: StepContext) =>
+      log.push(signal.aborted ? 'aborted' : 'ship') === 2 ? new Promise(() => {}) : null;
+    await context.step('ship', ship, IRREVERSIBLE);
+  });
+
+  await cluster.advance('1s');
+  await client.cancel('main');
+  await cluster.loseWorker();
+  t.same(await stateAfter('1m'), ['cancelled', undefined]);
+  t.same(log, ['charge', 'ship', 'ship']);
+});
+
+t.test('a parallel step keeps its retries if the step succeeds after a failure', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
+  const mail = ({ attempt }: StepContext) =>
+    attempt < 3 ? raise(new Error('503'))() : log.push('mail');
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await Promise.all([
+      context.step('ship', () => cluster.sleep('10s'), IRREVERSIBLE),
+      context.step('mail', mail),
+      context.step('rate', refuse),
+    ]);
+  });
+
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.same(log, ['charge', 'mail']);
+});
+
+t.test('a parent is undone after its child has shipped, unless it says otherwise', async (t) => {
+  const { cluster, client, log, submit, stateAfter } = await startSaga(t);
+  await submit(async (role, { step, runChildren, nonCancellable }) => {
+    if (role === 'child') return step('ship', () => cluster.sleep('10s'), IRREVERSIBLE);
+
+    const undo = (started: readonly unknown[]) => log.push([role, started.length]);
+    const ship = () => runChildren('parcels', [{ name: 'main', input: 'child' }], { undo });
+    if (role !== 'protected') return ship();
+    return nonCancellable(() => ship().then(() => step('shipped', () => {}, IRREVERSIBLE)));
+  });
+  await client.submit('main', 'protected', { id: 'protected' });
+
+  await cluster.advance('5s');
+  await Promise.all([client.cancel('main'), client.cancel('protected')]);
+  t.same(await stateAfter('1m'), ['cancelled', 'done']);
+  t.same(await stateAfter('1m', 'protected'), ['cancelled', undefined]);
+  t.same(log, [[null, 1]]);
+});
+
+t.test('the option must be a boolean', async (t) => {
+  const { submit, outcomeAfter } = await startSaga(t);
+  await submit((_, { step }) => step('ship', () => {}, { irreversible: 'no' as never }));
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
+});
+
+t.test('the step is refused before it runs, until the upgrade is finished', async (t) => {
+  const log: string[] = [];
+  const order = async (_: unknown, { step }: HandlerContext) => {
+    await step('charge', () => log.push('charge'), { undo: () => log.push('refund') });
+    await step('ship', () => log.push('ship'), IRREVERSIBLE);
+  };
+  const fleet = await openFleet(t, { v1: { order } });
+  const { state } = fleet.cluster;
+  const { version } = state;
+
+  state.version = OLDEST_VERSION;
+  const id = await fleet.submit('order');
+  await fleet.elapse(5000);
+  const { undo, result } = await fleet.getTask(id);
+  t.same([undo, log], ['outstanding', ['charge']]);
+  t.match(result?.error, containing('quorate upgrade finish'));
+
+  state.version = version;
+  await fleet.cluster.call('retryTask', { params: { id } });
+  await fleet.elapse(5000);
+  t.same([(await fleet.getTask(id)).state, log], ['succeeded', ['charge', 'ship']]);
+});

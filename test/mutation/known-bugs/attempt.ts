@@ -1,0 +1,60 @@
+import { type Mutant, mutant, unit } from '../mutant.js';
+
+export const ATTEMPTS: readonly Mutant[] = [
+  mutant(
+    'lost-starts-twice',
+    'a task with one attempt runs again after its node was lost',
+    'src/cluster/commands/tasks/next-attempt.ts',
+    'mayRunAgain(task) || isBeforeRollout',
+    'task.options.maxAttempts > 0 || isBeforeRollout',
+    unit('lost nodes leave a task all its attempts'),
+  ),
+  mutant(
+    'retries-return-to-broken-node',
+    'retries do not wait for a healthy node',
+    'src/cluster/queries/nodes/avoidance.ts',
+    'if (penalty === 0) return false;',
+    'if (penalty <= DEGRADED) return false;',
+    unit('broken nodes are degraded, and no task fails for good'),
+  ),
+  mutant(
+    'degraded-without-evidence',
+    'failures are enough to degrade a node',
+    'src/cluster/commands/nodes/circuit-breaker.ts',
+    '!rate.isDegraded && isConfirmed(rate, task)',
+    '!rate.isDegraded || isConfirmed(rate, task)',
+    unit('bad tasks and shared outages degrade no node'),
+  ),
+  mutant(
+    'slowed-without-end',
+    'a node stays slowed although no peer does the work',
+    'src/cluster/commands/nodes/circuit-breaker.ts',
+    'nowMs + REVIEW_MS : NOT_SLOWED',
+    'nowMs + REVIEW_MS : state.nowMs + REVIEW_MS',
+    unit('a good task behind bad inputs starts within a minute'),
+  ),
+  mutant(
+    'slowed-without-comparison',
+    'each run of bad inputs slows the node again',
+    'src/cluster/commands/nodes/peer-comparison.ts',
+    'assignedAt(peerTask) > since',
+    'assignedAt(peerTask) > 0',
+    unit('bad inputs between good ones slow the only free node once'),
+  ),
+  mutant(
+    'breaker-for-each-handler-only',
+    'failures of different handlers do not add up',
+    'src/cluster/state/nodes/failure-rates.ts',
+    'mixed?.isOutlier &&',
+    'mixed?.isDegraded &&',
+    unit('a broken node fails few tasks that have only one attempt'),
+  ),
+  mutant(
+    'breaker-slows-good-work',
+    'bad handlers close a node for the work that succeeds there',
+    'src/cluster/state/nodes/failure-rates.ts',
+    'own === undefined) return undefined;',
+    'own === undefined) return findRate(node, MIXED_WORK);',
+    unit('work that has succeeded on a node is not slowed when it returns'),
+  ),
+];

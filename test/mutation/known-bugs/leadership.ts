@@ -1,0 +1,116 @@
+import { type Mutant, mutant, unit } from '../mutant.js';
+
+/** Bugs in the leader's duties and in its responses to writes and reads. */
+export const LEADERSHIP: readonly Mutant[] = [
+  mutant(
+    'waits-for-silent-leader',
+    'a worker stays with a silent leader for a whole lease, although the next leader has invited it',
+    'src/worker/connection/manager-connections.ts',
+    'if (leaderInfo?.ready === true)\n      this.#failStaleRequests(',
+    'if (leaderInfo?.term === -1) this.#failStaleRequests(',
+    unit('when the leader falls silent with its connections open'),
+  ),
+  mutant(
+    'detour-to-dead-leader',
+    'a worker takes a detour without asking whether the leader is still alive',
+    'src/worker/connection/manager-connections.ts',
+    'if (source.lastMessageAt >= relayAt)',
+    'if (source.open)',
+    unit('a worker that cannot reach the leader goes through a manager that can'),
+  ),
+  mutant(
+    'outcome-of-another',
+    'a writer that gave up waiting shifts the outcomes of those that share its block',
+    'src/manager/replica/proposals.ts',
+    'outcomes.slice(offset, offset + count));\n      }\n      offset += count;',
+    'outcomes.slice(offset, offset + count));\n        offset += count;\n      }',
+    unit('proposals: when some writers of a batch time out, each of'),
+  ),
+  mutant(
+    'noop-waited-for',
+    'a list waits until the first entry of a new leader is written, which nothing does before the next write',
+    'src/manager/replica/state-writer.ts',
+    "if (entry.kind === 'noop') return;\n    this.#changedIndex = entry.index;",
+    "this.#changedIndex = entry.index;\n    if (entry.kind === 'noop') return;",
+    unit("a reader does not wait for a new leader's noop"),
+  ),
+  mutant(
+    'heard-in-the-future',
+    'a heartbeat read after a stall, before the stall is detected, extends a lease by the length of the stall',
+    'src/manager/leadership/nodes/liveness.ts',
+    'if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;',
+    'if (lease.lastSeenAt > leaseTime) break;',
+    unit('liveness: a node that dies after a stall of the leader is lost in the usual time'),
+  ),
+  mutant(
+    'wall-clock-decides',
+    "a new leader's wall clock moves the cluster's time",
+    'src/manager/leadership/cluster-clock.ts',
+    'Math.max(stateTime, handoffTime ?? 0)',
+    'clock.wallMs()',
+    unit('backoffs and retention take their normal time under a new leader whose wall clock is'),
+  ),
+  mutant(
+    'time-stands-still-between-leaders',
+    'a new leader continues from the time of the last log entry, however old it is',
+    'src/manager/leadership/cluster-clock.ts',
+    'Math.max(stateTime, handoffTime ?? 0)',
+    'stateTime',
+    unit('backoffs and retention take their normal time under a new leader whose wall clock is'),
+  ),
+  mutant(
+    'verdict-given-once',
+    'a node whose loss could not be written is never declared lost',
+    'src/manager/leadership/nodes/liveness.ts',
+    'declaration.retryAt = this.#toLeaseTime(nowMs) + RETRY_MS;',
+    'declaration.retryAt = Number.POSITIVE_INFINITY;',
+    unit('a decision that cannot be written is retried for as long as the leader leads'),
+  ),
+  mutant(
+    'placing-given-up',
+    'after an assignment that could not be written the leader places nothing more',
+    'src/manager/leadership/controllers/runner.ts',
+    'slot.inFlight -= 1;',
+    'if (outcomes !== null) slot.inFlight -= 1;',
+    unit('a decision that cannot be written is retried for as long as the leader leads'),
+  ),
+  mutant(
+    'silence-dies-with-the-leader',
+    'a new leader does not know which nodes had already fallen silent',
+    'src/manager/leadership/handoff-cache.ts',
+    'nowMs - this.#receivedAt > withinMs\n      ? NONE',
+    'nowMs - this.#receivedAt >= 0 ? NONE',
+    unit("a dead worker's task runs elsewhere within 10 s"),
+  ),
+  {
+    id: 'judges-before-it-reads',
+    why: 'a busy leader declares a node lost while its heartbeat waits to be read',
+    edits: [
+      {
+        file: 'src/manager/leadership/controllers/leases.ts',
+        find: "trigger: 'afterIo',",
+        replace: '',
+      },
+      // Two more rules cover this case: ticks wait for the sockets, and late ones stop the leases.
+      {
+        file: 'src/manager/replica/ticker.ts',
+        find: 'this.#clock.soon(() => {',
+        replace: '((call: () => void) => call())(() => {',
+      },
+      {
+        file: 'src/manager/replica/leader/role.ts',
+        find: 'onStall(lateMs,',
+        replace: 'onStall(0,',
+      },
+    ],
+    checkers: [unit('a busy leader reads pending heartbeats before it declares a node lost')],
+  },
+  mutant(
+    'strangers-named-silent',
+    'after two elections in a row, nodes that are still looking for the leader have half a lease',
+    'src/manager/leadership/nodes/liveness.ts',
+    'if (lease.seenByLeader || lease.wasSilent) sessions.push',
+    'if (lease.session > 0) sessions.push',
+    unit('liveness: a new leader grants a full lease'),
+  ),
+];

@@ -1,0 +1,11 @@
+import { type ListParts, runTests } from '../../runner/checks/part.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'refusals',
+    what: 'A test reaches every refusal of a command, by each operand of its condition.',
+    tier: 'ci',
+    command: runTests(['mutation/refusal-coverage/main']),
+    env: { TAP_TIMEOUT: '400' },
+  },
+];

@@ -1,0 +1,48 @@
+/** `make check ONLY=refusals`: runs the tests of refusals on instrumented commands. See README.md. */
+import { readdirSync, readFileSync } from 'node:fs';
+import { register } from 'node:module';
+import { join } from 'node:path';
+import t from '../../support/exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+import { findRefusals, parseModule } from './find.js';
+import { IMPOSSIBLE } from './impossible.js';
+import { instrument, listGaps } from './instrument.js';
+
+const COMMANDS = 'src/cluster/commands/';
+const TESTS = 'test/integration/cluster/refusals';
+
+const read = (file: string): string => readFileSync(join(packageRoot(), file), 'utf8');
+const list = (folder: string, ending: string): string[] =>
+  readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith(ending))
+    .map((name) => `${folder}/${name}`)
+    .sort();
+const getCompiledUrl = (file: string): string =>
+  new URL(`../../../${file.replace(/ts$/, 'js')}`, import.meta.url).href;
+
+const codes = read('src/model/command.ts').match(/(?<=readonly code: ')\w+/g);
+const modules = list('src/cluster', '.ts').map((file) => parseModule(file, read(file)));
+const commands = modules.filter(({ file }) => file.startsWith(COMMANDS));
+const libraries = modules.filter(({ file }) => !file.startsWith(COMMANDS));
+const refusals = findRefusals(commands, libraries, new Set(codes));
+
+const header = `import * as probes from "${getCompiledUrl('test/mutation/refusal-coverage/probes.ts')}";`;
+const sources = new Map<string, string>();
+for (const module of commands)
+  sources.set(getCompiledUrl(module.file), header + instrument(module, refusals));
+register('./hooks.js', import.meta.url, { data: sources });
+
+// No test may start before all are loaded, or tap could end early.
+const loaded = (async () => {
+  for (const file of list(TESTS, '.test.ts')) await import(getCompiledUrl(file));
+
+  const operands = new Set(refusals.flatMap((refusal) => refusal.operands.map(({ node }) => node)));
+  t.test(`${TESTS} covers ${refusals.length} refusals and ${operands.size} operands`, async (t) => {
+    const unused = new Set(IMPOSSIBLE.map((gap) => COMMANDS + gap));
+    const gaps = listGaps(refusals).filter((gap) => !unused.delete(gap.replace(/:\d+/, '')));
+    for (const gap of gaps) t.fail(gap, { diagnostic: false });
+    t.same([...unused], [], 'impossible.ts lists only cases that no test reaches');
+  });
+})();
+void t.waitOn(loaded);
+await loaded;

@@ -1,0 +1,115 @@
+import type { CommandBatch, Outcome } from '../../../src/model/command.js';
+import type { Event } from '../../../src/model/event.js';
+import { type QueuePatch, queueOf } from '../../../src/model/queue.js';
+import type { TaskSpec } from '../../../src/model/task.js';
+import { fail } from '../../support/simulated/failure.js';
+
+/** A queue, or one of its groups. */
+interface Account {
+  readonly active: Set<string>;
+  /** In order of submission. */
+  readonly unfinished: Set<string>;
+  /** The times of the starts under the current rate limit. */
+  starts: number[];
+}
+
+/**
+ * Checks the limits and the order of queues from the committed commands and their events, without
+ * the counters of the state. Settings must be replaced as a whole, by a command with an actor.
+ */
+export class QueueChecker {
+  readonly stats = { atConcurrency: 0, atRate: 0, ordered: 0 };
+  readonly #specs = new Map<string, TaskSpec>();
+  readonly #settings = new Map<string, QueuePatch>();
+  /** By queue, then by group; null for the whole queue. */
+  readonly #accounts = new Map<string, Map<string | null, Account>>();
+  /** The settings of this batch that no event has announced yet. */
+  readonly #upcoming: QueuePatch[] = [];
+  #nowMs = 0;
+
+  /** Called before the events of the batch. */
+  batch({ at, commands }: CommandBatch, outcomes: readonly Outcome[]): void {
+    this.#nowMs = Math.max(this.#nowMs, at);
+    commands.forEach((command, index) => {
+      const outcome = outcomes[index] as Outcome;
+      if (command.type === 'submit' && outcome.code === 'submitted')
+        this.#specs.set(command.task.id, command.task);
+      if (outcome.code === 'scheduleRun')
+        for (const spec of outcome.submitted) this.#specs.set(spec.id, spec);
+      if (command.type === 'upsertQueue' && outcome.code === 'ok')
+        this.#upcoming.push(command.settings);
+    });
+  }
+
+  event({ kind, action, id, before, after }: Event): void {
+    if (action === 'upsertQueue') this.#configure(id, this.#upcoming.shift() as QueuePatch);
+    if (action === 'resetQueue') this.#configure(id, {});
+
+    const spec = this.#specs.get(id);
+    if (kind !== 'task' || spec === undefined || before === after || after === 'running') return;
+
+    for (const group of [null, spec.own.group]) {
+      const account = this.#getAccount(queueOf(spec), group);
+      account.active.delete(id);
+      if (after === 'assigned') this.#start(spec, group, account);
+      else if (after === 'pending') account.unfinished.add(id);
+      else account.unfinished.delete(id);
+    }
+  }
+
+  #start(spec: TaskSpec, group: string | null, { active, unfinished, starts }: Account): void {
+    const settings = this.#settings.get(queueOf(spec));
+    const { concurrency, rateLimit } = getLimits(settings, group);
+    const subject = `${spec.id} starts in ${queueOf(spec)}, group ${group},`;
+
+    if (group !== null && settings?.ordered === true) {
+      const [first] = [...active, ...unfinished];
+      if (first !== spec.id) fail('order', `${subject} before ${first} has finished`);
+      if (unfinished.size > 1) this.stats.ordered++;
+    }
+
+    active.add(spec.id);
+    if (active.size > (concurrency ?? active.size))
+      fail('limits', `${subject} as one of ${active.size}; the concurrency is ${concurrency}`);
+    if (active.size === concurrency) this.stats.atConcurrency++;
+
+    if (rateLimit == null) return;
+    const { max, per, burst } = rateLimit;
+    starts.push(this.#nowMs);
+    starts.forEach((at, index) => {
+      const count = starts.length - index;
+      const ms = this.#nowMs - at;
+      const allowed = burst === null ? max * (1 + Math.floor(ms / per)) : burst + (ms * max) / per;
+      const spare = allowed - count;
+      if (spare < -1e-6)
+        fail('limits', `${subject} as one of ${count} in ${ms} ms: ${JSON.stringify(rateLimit)}`);
+      if (spare < 1 && count > 1) this.stats.atRate++;
+    });
+  }
+
+  #configure(queue: string, settings: QueuePatch): void {
+    for (const [group, account] of this.#accounts.get(queue) ?? []) {
+      const [before, after] = [this.#settings.get(queue), settings].map((each) =>
+        JSON.stringify(getLimits(each, group).rateLimit),
+      );
+      if (before !== after) account.starts = [];
+    }
+    this.#settings.set(queue, settings);
+  }
+
+  #getAccount(queue: string, group: string | null): Account {
+    const groups = this.#accounts.get(queue) ?? new Map<string | null, Account>();
+    const account = groups.get(group) ?? { active: new Set(), unfinished: new Set(), starts: [] };
+    this.#accounts.set(queue, groups.set(group, account));
+    return account;
+  }
+}
+
+function getLimits(settings: QueuePatch | undefined, group: string | null) {
+  const own = group === null ? settings : settings?.groupLimits?.[group];
+  const usual = group === null || group === '' ? null : settings?.perGroup;
+  return {
+    concurrency: own?.concurrency ?? usual?.concurrency,
+    rateLimit: own?.rateLimit ?? usual?.rateLimit,
+  };
+}

@@ -1,0 +1,37 @@
+/** The long form of restarts.slow.test.ts: random calls with many seeds. See README.md. */
+import { resolve } from 'node:path';
+import t from '../../support/exact-tap.js';
+import { getSeeds } from '../../support/simulated/seeds.js';
+import { Coverage, runSeed } from './run.js';
+
+t.setTimeout(0);
+
+const SEEDS = process.env['SEEDS'] ?? '1..50';
+const ROUNDS = Number(process.env['ROUNDS'] ?? '200');
+/** The folder of an earlier build, which must then apply its cluster versions as this build does. */
+const BASE = process.env['BASE_BUILD'];
+
+const load = (file: string) => import(resolve(BASE ?? '', 'dist/src', file));
+const previousBuild =
+  BASE === undefined
+    ? undefined
+    : {
+        ...(await load('manager/replica/state-machine.js')),
+        ...(await load('manager/replica/digest.js')),
+        ...(await load('model/versions.js')),
+      };
+
+t.test(`no restart shows in the state, with SEEDS=${SEEDS} ROUNDS=${ROUNDS}`, async (t) => {
+  const coverage = new Coverage();
+  for (const seed of getSeeds(SEEDS))
+    await t.resolves(runSeed(seed, ROUNDS, coverage, previousBuild), `seed ${seed}`);
+
+  // A replay of a few seeds cannot reach everything.
+  const isLongRun = coverage.entries > 3000;
+  if (isLongRun) t.same(coverage.missingCommands, [], 'every command was applied');
+  // Beside an earlier build, most rounds run at an older cluster version, which may lack new
+  // fields.
+  if (isLongRun && previousBuild === undefined)
+    t.same([...coverage.missingFields], [], 'every new field was applied');
+  t.comment(`${coverage.entries} entries`);
+});

@@ -1,0 +1,439 @@
+/*
+ * Plays random trees of sagas on real managers and real workers (support/probation/fleet.ts). A
+ * broken release is rolled out, workers crash, leaders fail over, deadlines pass, the shop has
+ * outages, and an operator cancels and retries tasks. `Ledger` is the outside world, and checks the promise of `undo`.
+ */
+
+import pLimit from 'p-limit';
+import type { HandlerContext, StartedChild } from '../../../src/protocol/handlers.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
+import { NonRetryableError } from '../../../src/worker/executors/errors.js';
+import { Fleet } from '../../support/probation/fleet.js';
+import { SimRandom } from '../../support/simulated/random.js';
+
+const ROOTS = 2;
+const ACTIONS = 5;
+
+/** The handler `saga` runs its stages one after another, and the parts of a stage in parallel. */
+interface Plan {
+  readonly stages: readonly (readonly Part[])[];
+  /** The stage before which the broken release has its bug. */
+  readonly bugAt: number;
+  readonly catchesCancel: boolean;
+  /** The task makes one request, without any step. Only its parent can undo that request. */
+  readonly hasNoSteps?: boolean;
+}
+
+type Part =
+  | {
+      readonly type: 'step' | 'limited' | 'caught' | 'nonCancellable' | 'irreversible';
+      readonly ms: number;
+    }
+  | { readonly type: 'sleep'; readonly ms: number }
+  | { readonly type: 'children'; readonly plans: readonly Plan[] };
+
+interface Input {
+  readonly plan: Plan;
+  readonly ancestors: readonly string[];
+  readonly startedBy?: string;
+}
+
+function drawPlan(random: SimRandom, depth: number): Plan {
+  const drawPart = (): Part => {
+    const weights = {
+      step: 5,
+      limited: 4,
+      caught: 1,
+      nonCancellable: 1,
+      irreversible: 1,
+      sleep: 2,
+      children: depth,
+    };
+    const type = random.weighted(weights);
+    if (type !== 'children') return { type, ms: random.pick([1, 50, 400, 1500]) };
+    const length = random.between(1, 2);
+    const drawChild = () => ({ ...drawPlan(random, depth - 1), hasNoSteps: random.chance(0.4) });
+    return { type, plans: Array.from({ length }, drawChild) };
+  };
+
+  const stages = Array.from({ length: random.between(2, 3) }, () =>
+    Array.from({ length: random.pick([1, 1, 2, 3]) }, drawPart),
+  );
+  return { stages, bugAt: random.between(0, stages.length), catchesCancel: random.chance(0.2) };
+}
+
+/** What one task has done to the outside world. A step is named `STAGE.PART`. */
+class Account {
+  readonly effects = new Set<string>();
+  readonly undone = new Set<string>();
+  /** The steps whose value the handler has received. */
+  readonly received = new Set<string>();
+  /** The steps and undos that are running. */
+  readonly running = new Set<object>();
+  /** The children that an `undo` of `runChildren` has got, and those among them that had a value. */
+  readonly reversedChildren = new Set<string>();
+  readonly succeededChildren = new Set<string>();
+  /** For each irreversible step that has returned: the effects up to that moment. */
+  readonly #effectsAtShipping = new Map<string, string[]>();
+  /** What had its effect before an irreversible step whose value the handler has received. */
+  readonly kept = new Set<string>();
+  /** The last stage in which an irreversible step has returned, although its value may be lost. */
+  shippedStage = -1;
+  /** The call of `runChildren` that has started this task. */
+  startedBy = '';
+  hasNoSteps = false;
+  ancestors: readonly string[] = [];
+  isUndoing = false;
+  /** The release of the task's latest run. */
+  release = '';
+
+  onShipped(name: string): void {
+    this.#effectsAtShipping.set(name, [...this.effects]);
+    this.shippedStage = Math.max(this.shippedStage, Number.parseInt(name, 10));
+  }
+
+  onReceived(name: string): void {
+    this.received.add(name);
+    for (const effect of this.#effectsAtShipping.get(name) ?? []) this.kept.add(effect);
+  }
+
+  mayBeKept(name: string): boolean {
+    return Number.parseInt(name, 10) <= this.shippedStage;
+  }
+}
+
+class Ledger {
+  readonly violations: string[] = [];
+  readonly accounts = new Map<string, Account>();
+
+  of(taskId: string): Account {
+    const account = this.accounts.get(taskId) ?? new Account();
+    this.accounts.set(taskId, account);
+    return account;
+  }
+
+  expect(isTrue: boolean, taskId: string, violation: string): void {
+    if (!isTrue) this.violations.push(`${taskId}: ${violation}`);
+  }
+
+  onEffect(taskId: string, name: string): void {
+    const account = this.of(taskId);
+    account.effects.add(name);
+    for (const id of [taskId, ...account.ancestors])
+      this.expect(!this.of(id).isUndoing, taskId, `${name} ran after the undoing of ${id} began`);
+  }
+
+  onUndoBegun(taskId: string, name: string): void {
+    const account = this.of(taskId);
+    account.isUndoing = true;
+    this.expect(account.running.size === 0, taskId, `${name} is undone beside other work`);
+    this.expect(!account.kept.has(name), taskId, `${name} is undone despite an irreversible step`);
+
+    const isSkipped = (other: string) =>
+      Number.parseInt(other, 10) > Number.parseInt(name, 10) && !account.undone.has(other);
+    // The broken release may not reach the later undos, and then runs those that it has.
+    const isInOrder = account.release === 'v2' || ![...account.effects].some(isSkipped);
+    this.expect(isInOrder, taskId, `${name} is undone too early`);
+  }
+
+  /** Checks a task that has ended against what it says about itself. */
+  checkEnd({ id, state, undo, result }: TaskView): void {
+    const { effects, undone, kept, hasNoSteps, isUndoing, ancestors, release } = this.of(id);
+    const isUnreached = result?.errors[1]?.code === 'stepMismatch';
+    this.expect(!isUnreached || release === 'v2', id, 'working code has not reached its undo');
+
+    if (state === 'succeeded') {
+      this.expect(!isUndoing && undo === undefined, id, 'it is both completed and undone');
+    } else if (undo !== 'outstanding' && !hasNoSteps) {
+      this.expect(undo !== 'done' || kept.size === 0, id, 'it has shipped, and counts as undone');
+      const mayStay = (name: string) => undo !== 'done' && this.of(id).mayBeKept(name);
+      const left = [...effects].filter((name) => !undone.has(name) && !mayStay(name));
+      this.expect(left.length === 0, id, `it is ${state}, ${undo}, and ${left} is not undone`);
+    }
+
+    const isUnavailable =
+      result?.errors[1]?.message.startsWith('the undo of') &&
+      result.errors[2]?.message === 'the shop is down';
+    this.expect(!isUnavailable, id, 'an outage has ended its undoing');
+
+    const parent = this.accounts.get(ancestors.at(-1) ?? '');
+    if (undo === 'done')
+      this.expect(!parent?.reversedChildren.has(id), id, 'both it and its parent have undone it');
+    if (state !== 'succeeded')
+      this.expect(!parent?.succeededChildren.has(id), id, 'its parent took it for a success');
+  }
+}
+
+/** The systems that the sagas call, and the code of the releases. */
+class Shop {
+  readonly ledger = new Ledger();
+  /** Until then, some calls fail for a moment or for good. */
+  isRepaired = false;
+  /** While this is set, every call fails. */
+  isDown = false;
+  fleet!: Fleet;
+  readonly #random: SimRandom;
+  readonly #bug: 'TypeError' | 'NonRetryableError' | 'duplicateStep';
+  /** The processes of each release. A crash replaces the object. */
+  readonly #processes = new Map<
+    string,
+    { limit: ReturnType<typeof pLimit>; stops: (() => void)[] }
+  >();
+
+  constructor(random: SimRandom) {
+    this.#random = random;
+    this.#bug = random.weighted({ TypeError: 4, NonRetryableError: 1, duplicateStep: 1 });
+  }
+
+  async crash(release: string): Promise<void> {
+    for (const stop of this.#processes.get(release)?.stops ?? []) stop();
+    this.#processes.delete(release);
+    await this.fleet.crash(release);
+  }
+
+  #getProcess(release: string) {
+    const process = this.#processes.get(release) ?? { limit: pLimit(2), stops: [] };
+    this.#processes.set(release, process);
+    return process;
+  }
+
+  /** A request that takes `ms`. It can fail before or after its effect, and ends with a crash. */
+  async #call(release: string, account: Account, ms: number, effect: () => void): Promise<void> {
+    const request = {};
+    account.running.add(request);
+    this.#getProcess(release).stops.push(() => account.running.delete(request));
+
+    const takesEffect = async (): Promise<void> => {
+      await this.fleet.sleep(Math.ceil(ms / 2));
+      if (!account.running.has(request)) await new Promise(() => {});
+      if (this.isDown) throw new Error('the shop is down');
+      if (this.isRepaired) return;
+      if (this.#random.chance(0.04)) throw new Error('503');
+      if (this.#random.chance(0.025)) throw new NonRetryableError('refused');
+    };
+    try {
+      await takesEffect();
+      effect();
+      await takesEffect();
+    } finally {
+      account.running.delete(request);
+    }
+  }
+
+  createHandlers(release: string) {
+    const saga = async ({ plan, ancestors, startedBy }: Input, context: HandlerContext) => {
+      const { taskId } = context;
+      const { hasNoSteps = false } = plan;
+      const account = Object.assign(this.ledger.of(taskId), {
+        ancestors,
+        release,
+        startedBy,
+        hasNoSteps,
+      });
+      if (hasNoSteps) {
+        await this.#call(release, account, 1500, () => this.ledger.onEffect(taskId, 'request'));
+        context.signal.throwIfAborted();
+        return taskId;
+      }
+
+      try {
+        for (let stage = 0; stage <= plan.stages.length; stage++) {
+          if (release === 'v2' && stage === plan.bugAt) await this.#runBug(context);
+          const parts = plan.stages[stage] ?? [];
+          await Promise.all(
+            parts.map((part, index) => this.#runPart(release, `${stage}.${index}`, part, context)),
+          );
+        }
+      } catch (error) {
+        if (!plan.catchesCancel || (error as Error).name !== 'StoppedError') throw error;
+      }
+      return context.taskId;
+    };
+    return { saga };
+  }
+
+  async #runBug({ step }: HandlerContext): Promise<void> {
+    if (this.#bug === 'TypeError') throw new TypeError('user is undefined');
+    if (this.#bug === 'NonRetryableError') throw new NonRetryableError('no such user');
+    await Promise.all([step('twice', () => {}), step('twice', () => {})]);
+  }
+
+  async #runPart(release: string, name: string, part: Part, context: HandlerContext) {
+    const { ledger } = this;
+    const { taskId } = context;
+    const account = ledger.of(taskId);
+    const undo = async (): Promise<void> => {
+      ledger.onUndoBegun(taskId, name);
+      await this.#call(release, account, 100, () => account.undone.add(name));
+    };
+
+    if (part.type === 'sleep') return context.sleep(name, 4 * part.ms);
+    if (part.type === 'children') {
+      const ancestors = [...account.ancestors, taskId];
+      const children = part.plans.map((plan) => ({
+        name: 'saga',
+        input: { plan, ancestors, startedBy: name },
+      }));
+      const undoChildren = (started: StartedChild[]) => {
+        for (const { id, value } of started) {
+          account.reversedChildren.add(id);
+          if (value === undefined) continue;
+          ledger.expect(value === id, taskId, `its undo got ${value} for ${id}`);
+          account.succeededChildren.add(id);
+        }
+        return undo();
+      };
+      return context.runChildren(name, children, { undo: undoChildren });
+    }
+
+    const irreversible = part.type === 'irreversible';
+    const body = async () => {
+      await this.#call(release, account, part.ms, () => ledger.onEffect(taskId, name));
+      if (irreversible) account.onShipped(name);
+      return name;
+    };
+    const undoStep = (value: string | undefined) => {
+      const isRight = value === name || (value === undefined && !account.received.has(name));
+      ledger.expect(isRight, taskId, `the undo of ${name} got ${value}`);
+      return undo();
+    };
+    const run = async () => {
+      await context.step(name, body, { undo: undoStep, irreversible });
+      account.onReceived(name);
+    };
+
+    if (part.type === 'limited') return this.#getProcess(release).limit(run);
+    if (part.type === 'nonCancellable') return context.nonCancellable(run);
+    return part.type === 'caught' ? run().catch(() => {}) : run();
+  }
+}
+
+function ignoreRefusal(error: { readonly code?: string }): void {
+  if (!/^(retryRejected|deadlineExceeded|taskFinished|taskNotFinished)$/.test(error.code ?? ''))
+    throw error;
+}
+
+class Operator {
+  readonly #shop: Shop;
+  readonly #random: SimRandom;
+
+  constructor(shop: Shop, random: SimRandom) {
+    this.#shop = shop;
+    this.#random = random;
+  }
+
+  async submit(): Promise<void> {
+    const { fleet } = this.#shop;
+    const random = this.#random;
+    const input = { plan: drawPlan(random, 2), ancestors: [] };
+    const deadline = fleet.cluster.sim.leader.replica.dateMs() + random.between(1000, 12_000);
+    await fleet.submit('saga', {
+      run: { type: 'handler', name: 'saga', input },
+      maxAttempts: random.pick([1, 2, 3, 3]),
+      maxLostAttempts: random.pick([0, 1, 5]),
+      ...(random.chance(0.25) && { deadline: Math.round(deadline) }),
+    });
+  }
+
+  async listTasks(): Promise<TaskView[]> {
+    const tasks: TaskView[] = [];
+    for (const id of this.#shop.ledger.accounts.keys())
+      tasks.push(await this.#shop.fleet.getTask(id));
+    return tasks;
+  }
+
+  cancel(id: string) {
+    const request = { params: { id }, body: {} };
+    return this.#shop.fleet.cluster.call('cancelTask', request).catch(ignoreRefusal);
+  }
+
+  retryAll(filter: object) {
+    return this.#shop.fleet.cluster.call('retryTasks', { body: { filter } });
+  }
+
+  async act(): Promise<void> {
+    const { fleet, ledger } = this.#shop;
+    const random = this.#random;
+    const rootId = random.pick(fleet.jobIds);
+    const actions = {
+      submit: () => this.submit(),
+      cancel: () => this.cancel(random.pick([rootId, ...ledger.accounts.keys()])),
+      retry: () => fleet.cluster.call('retryTask', { params: { id: rootId } }).catch(ignoreRefusal),
+      retryAll: () => this.retryAll({ state: random.pick(['failed', 'cancelled']) }),
+      crash: () => this.#shop.crash(random.pick(['v1', 'v2'])),
+      failOver: () => fleet.failOver(),
+      outage: () => {
+        this.#shop.isDown = true;
+        void fleet.sleep(10_000).then(() => Object.assign(this.#shop, { isDown: false }));
+      },
+    };
+    const failOver = fleet.cluster.sim.managers.length > 1 ? 5 : 0;
+    await actions[
+      random.weighted({
+        submit: 2,
+        cancel: 4,
+        retry: 2,
+        retryAll: 3,
+        crash: 2,
+        outage: 2,
+        failOver,
+      })
+    ]();
+  }
+}
+
+/** Plays one seed. Returns what went wrong, and how the tasks had ended before the final repair. */
+export async function playSagas(seed: number) {
+  const random = new SimRandom(seed, 'sagas');
+  const shop = new Shop(random.fork('shop'));
+  const { ledger } = shop;
+  const releases = ['v1', 'v2', 'v3'].map((name) => [name, shop.createHandlers(name)]);
+  // Three managers cost much more time, so only some seeds can have a failover.
+  const managers = seed % 5 === 0 ? 3 : 1;
+  const fleet = await Fleet.open(Object.fromEntries(releases), { managers });
+  shop.fleet = fleet;
+  const operator = new Operator(shop, random.fork('operator'));
+
+  const deployAt = random.between(0, ACTIONS - 1);
+  for (let count = 0; count < ROOTS; count++) await operator.submit();
+  for (let count = 0; count < ACTIONS; count++) {
+    if (count === deployAt) await fleet.apply('v2');
+    await fleet.elapse(random.between(0, 1200));
+    await operator.act();
+  }
+
+  const settle = async (): Promise<TaskView[]> => {
+    const isJob = ({ options }: { options: { kind: string } }) => options.kind === 'job';
+    await fleet.until(() => ![...fleet.cluster.state.tasks.values()].some(isJob));
+    fleet.cluster.sim.checkAll();
+    const tasks = await operator.listTasks();
+    for (const task of tasks) ledger.checkEnd(task);
+    return tasks;
+  };
+  const endings = (await settle()).map(({ state, undo }) => undo ?? state);
+
+  // Once everything works again, one retry or cancel must complete each outstanding undoing.
+  shop.isRepaired = true;
+  const mayRunBug = fleet.programs.includes('v2') || fleet.service.rollout.state !== 'complete';
+  if (endings.includes('outstanding')) {
+    if (mayRunBug) await fleet.rollOut('v3', { update: { probation: false, minHealthyTime: 500 } });
+    for (const { id, undo } of await operator.listTasks()) {
+      if (undo === 'outstanding') await operator.cancel(id);
+    }
+    await operator.retryAll({ undo: 'outstanding' });
+    await settle();
+  }
+
+  for (const { id, state, undo, result } of await operator.listTasks()) {
+    ledger.expect(undo !== 'outstanding', id, `its undoing stays outstanding: ${result?.error}`);
+    const parent = ledger.accounts.get(ledger.of(id).ancestors.at(-1) ?? '');
+    const { startedBy, hasNoSteps, effects, kept } = ledger.of(id);
+    if (!parent?.isUndoing || parent.mayBeKept(startedBy)) continue;
+    const hasWorkLeft = state === 'succeeded' || kept.size > 0 || (hasNoSteps && effects.size > 0);
+    const reversed = state === 'succeeded' ? parent.succeededChildren : parent.reversedChildren;
+    ledger.expect(!hasWorkLeft || reversed.has(id), id, 'its parent has not undone its work');
+  }
+
+  await fleet.close();
+  return { violations: ledger.violations, endings };
+}

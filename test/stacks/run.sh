@@ -1,9 +1,0 @@
-#!/usr/bin/env bash
-# Installs the bundlers and frameworks if their lock file has changed, and runs the named stacks.
-set -euo pipefail
-tools=test/stacks/tools
-if [[ $tools/package-lock.json -nt $tools/node_modules/.package-lock.json ]]; then
-  (cd "$tools" && npm ci --no-audit --no-fund --loglevel=error)
-  touch "$tools/node_modules/.package-lock.json"
-fi
-exec node dist/test/stacks/main.js "$@"

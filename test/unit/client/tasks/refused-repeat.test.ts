@@ -1,0 +1,68 @@
+/** What a caller learns if the response to a submit is lost, and the repeated submit is refused. */
+
+import { toRejectedResult } from '../../../../src/client/errors.js';
+import { QuorateClient, type QuorateError } from '../../../../src/client/index.js';
+import type { ErrorCode } from '../../../../src/protocol/errors.js';
+import { FakeCluster, type Interceptor, refusal } from '../../../support/client/fake-cluster.js';
+import t from '../../../support/exact-tap.js';
+import { ManualClock } from '../../../support/manual-clock.js';
+import { seededRandom } from '../../../support/seeded-random.js';
+
+type Answer = ReturnType<Interceptor>;
+type Submit = (client: QuorateClient) => Promise<unknown>;
+
+const DETAIL = 'the reason of the manager';
+
+const submitTask: Submit = (client) =>
+  client.submit({ id: 'a', run: { type: 'exec', argv: ['true'] } });
+const submitWorkflow: Submit = (client) =>
+  client.workflows.submit({ id: 'a', tasks: [{ id: 'b', run: { type: 'exec', argv: ['true'] } }] });
+
+const refuseRequest = (code: ErrorCode): Answer => refusal(code, DETAIL);
+const refuseTask = (code: ErrorCode): Answer => ({
+  kind: 'ok',
+  response: { results: [toRejectedResult('a', { code, detail: DETAIL })] } as never,
+});
+
+/** Gives each attempt the next of `answers`, and returns the error that the caller gets. */
+async function getError(submit: Submit, answers: Answer[]): Promise<QuorateError> {
+  const clock = new ManualClock();
+  const cluster = new FakeCluster(clock);
+  cluster.intercept = ({ name }) => (name.startsWith('submit') ? (answers.shift() ?? null) : null);
+  const client = new QuorateClient({
+    managers: cluster.addresses,
+    transport: cluster.port(),
+    clock,
+    random: seededRandom(1),
+  });
+
+  const outcome = submit(client).catch((error: unknown) => error);
+  await clock.advance(10_000);
+  return (await outcome) as QuorateError;
+}
+
+const CASES = [
+  ['a request with tasks', submitTask, refuseRequest],
+  ['one task of a request', submitTask, refuseTask],
+  ['a workflow', submitWorkflow, refuseRequest],
+] as const;
+
+for (const [subject, submit, refuse] of CASES) {
+  t.test(`the refusal of ${subject} does not hide an earlier attempt`, async (t) => {
+    for (const code of ['tokenInvalid', 'permissionDenied', 'storageNearlyFull'] as const) {
+      const repeated = await getError(submit, ['lose', refuse(code)]);
+      t.equal(repeated.code, 'outcomeUnknown', `${code} after a lost response`);
+      t.match(repeated.message, new RegExp(` a may have been submitted.*${DETAIL}`));
+
+      const first = await getError(submit, [refusal('noLeader'), refuse(code)]);
+      t.equal(first.code, code, `${code} after an attempt that had no effect`);
+    }
+  });
+
+  t.test(`a conclusive refusal of ${subject} keeps its code after a lost response`, async (t) => {
+    for (const code of ['invalidRequest', 'taskConflict', 'queueFull'] as const) {
+      const error = await getError(submit, ['lose', refuse(code)]);
+      t.equal(error.code, code);
+    }
+  });
+}

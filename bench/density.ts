@@ -8,10 +8,10 @@
  * numbers of containers, and then that of up to 1,000 services in virtual time.
  * This needs root, Docker, iptables and BusyBox.
  */
-import { join, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
+import { importServiceCluster } from '../test/support/import-built.js';
 import { packageRoot } from '../test/support/package-root.js';
 import {
   number,
@@ -133,9 +133,7 @@ async function compare(): Promise<void> {
 
 /** The CPU time of each virtual second at rest. It includes the harness, which plays the workers. */
 async function measureVirtual(build: string, services: number): Promise<number> {
-  const helpers: typeof import('../test/support/services/service-cluster.js') = await import(
-    pathToFileURL(join(build, 'dist/test/unit/services/helpers.js')).href
-  );
+  const helpers = await importServiceCluster(build);
   const cluster = await helpers.ServiceCluster.open(['a', 'b', 'c'], services);
   for (let at = 0; at < services; at++) await cluster.apply(`s${at}`, {});
   await cluster.until(`s${services - 1}`, ({ state }) => state === 'ready');

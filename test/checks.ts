@@ -53,7 +53,7 @@ export const listParts: ListParts = () => [
     name: 'slow-cases',
     what: 'The slow tests, files and sizes pass, which `make test` leaves out.',
     tier: 'gate',
-    guards: ['src', 'raft', 'storage', 'system', 'test/unit', 'test/integration'],
+    guards: ['src', 'raft', 'storage', 'system', 'test/unit', 'test/integration', 'test/support'],
     command: [
       'sh',
       '-c',

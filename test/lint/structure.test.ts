@@ -468,6 +468,20 @@ t.test('tests import nothing from bench/: what both need is in test/support', as
   );
 });
 
+t.test('only unit tests import from test/unit: what others need is in test/support', async (t) => {
+  const importing = ['test', 'bench']
+    .flatMap((folder) => walk(join(root, folder)))
+    .map(readSource)
+    .filter(({ path }) => !path.startsWith('test/unit/'))
+    .filter((source) =>
+      source.imports.some(({ from }) => resolveImport(source, from)?.startsWith('test/unit/')),
+    );
+  t.same(
+    importing.map(({ path }) => path),
+    [],
+  );
+});
+
 t.test('the required top-level files and folders exist', async (t) => {
   for (const name of [
     'package.json',

@@ -26,18 +26,24 @@ const ISOLATED = [
 const ISOLATED_IF_SLOW = ['test/simulation/', 'test/chaos/'];
 /** Folders that join the process of another, because they run the same code or very little. */
 const JOINED: Readonly<Record<string, string>> = {
+  model: 'cluster',
+  protocol: 'cluster',
   scheduler: 'cluster',
   probation: 'cluster',
   services: 'sdk',
   deployments: 'sdk',
-  errors: 'sdk',
+  nodes: 'sdk',
+  volumes: 'sdk',
+  testing: 'sdk',
   docs: 'cli',
-  history: 'raft',
+  installer: 'cli',
+  terminal: 'cli',
   examples: 'raft',
   system: 'storage',
-  install: 'root',
-  checks: 'root',
-  night: 'week',
+  chaos: 'support',
+  deploy: 'lint',
+  package: 'lint',
+  runner: 'lint',
 };
 
 function getGroup(name: string, isolated: readonly string[]): string {
@@ -55,7 +61,7 @@ function writeGroups(folder: string, files: GroupFile[], isolated: readonly stri
       .map((file) => ({ ...file, path: `../${file.path}` }));
     writeFileSync(
       join(COMPILED, folder, group),
-      `import { runGroup } from './group.js';\nawait runGroup(import.meta.url, ${JSON.stringify(members)});\n`,
+      `import { runGroup } from '../test/runner/group.js';\nawait runGroup(import.meta.url, ${JSON.stringify(members)});\n`,
     );
   }
 }

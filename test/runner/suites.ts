@@ -12,7 +12,7 @@ export type Suite = 'quick' | 'integration' | 'slow' | 'e2e' | 'long';
  * The tests in these folders play long stories on whole clusters, or try every combination. They
  * would double the time of `make test`, so CI runs them as a separate part on every push.
  */
-const INTEGRATION_FOLDERS = /^test\/(integration|fixtures|scenarios|sim)\//;
+const INTEGRATION_FOLDERS = /^test\/(integration|simulation|compatibility)\//;
 
 /** The suite that a compiled file's suffix or folder selects, or null if the file is no test. */
 function getSuite(path: string): Suite | null {

@@ -9,7 +9,13 @@ import {
   runTests,
 } from '../runner/checks/part.js';
 
-const SIMULATED = [...REPLICATION, 'src/scheduler', 'src/manager/leadership', 'test/simulation'];
+const SIMULATED = [
+  ...REPLICATION,
+  'src/scheduler',
+  'src/manager/leadership',
+  'test/simulation',
+  'test/support/simulated',
+];
 
 const SHORT = ['--faults-ms', '500'];
 const DISKS = ['--profile', 'disks', '--faults-ms', '500'];

@@ -9,7 +9,12 @@ export const listParts: ListParts = (size) => [
       {
         name: 'random-troubles',
         what: 'examples/bookshop goes from empty machines through a week of troubles.',
-        guards: ['examples/bookshop', 'src/scheduler/services', 'test/chaos/application-faults'],
+        guards: [
+          'examples/bookshop',
+          'src/scheduler/services',
+          'test/chaos/application-faults',
+          'test/support/bookshop',
+        ],
         command: runProgram('chaos/application-faults/main'),
         seeds: size(0, 1) === '1' ? '1..10' : '7',
         tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
@@ -22,6 +27,7 @@ export const listParts: ListParts = (size) => [
           'src/worker/executors/handler/steps',
           'src/manager/alerts',
           'test/chaos/application-faults',
+          'test/support/bookshop',
         ],
         command: runProgram('chaos/application-faults/main'),
         seeds: '8',

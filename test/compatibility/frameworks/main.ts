@@ -1,6 +1,6 @@
 /**
  * Installs the packed file, and uses it with the tools of real applications, unconfigured, against
- * a cluster with TLS. Arguments select checks by name. The tools are locked in tools
+ * a cluster with TLS. Arguments select checks by name. The tools are locked in tools/.
  */
 
 import assert from 'node:assert/strict';

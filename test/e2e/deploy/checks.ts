@@ -37,7 +37,7 @@ export const listParts: ListParts = () => [
         name: 'control-plane',
         what: 'A real Kubernetes control plane creates all five pods under the Pod Security level `restricted` and a quota.',
         guards: ['deploy/kubernetes'],
-        command: runProgram('deploy/kubernetes'),
+        command: runProgram('e2e/deploy/kubernetes'),
         tools: ['etcd', 'kube-apiserver'],
       },
       {

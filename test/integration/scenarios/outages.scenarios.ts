@@ -1,10 +1,5 @@
-/**
- * Services that meet a crash, a lost node or a drain during an update. The nodes are the fake workers
- * of `ServiceCluster`, on which the program `slow` never becomes healthy.
- */
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { importServiceCluster } from '../../support/import-built.js';
 import type * as Helpers from '../../support/services/service-cluster.js';
 import type { Figures, Scenario } from './scenario.js';
 
@@ -21,8 +16,7 @@ function onThreeNodes(program: (cluster: Cluster) => Promise<Figures>) {
     hasOwnCluster: true,
     under: { oneSlot: NO_JOBS, backlog: NO_JOBS, rateLimit: NO_JOBS },
     async run({ root }) {
-      const path = pathToFileURL(join(root, 'dist/test/unit/services/helpers.js'));
-      const { ServiceCluster }: typeof Helpers = await import(path.href);
+      const { ServiceCluster } = await importServiceCluster(root);
       return program(await ServiceCluster.withWorkers(3));
     },
   } satisfies Omit<Scenario, 'name' | 'max'>;

@@ -1,12 +1,6 @@
-/**
- * Deploys releases of the application `shop` on the `ServiceCluster` of the build that is being
- * measured. That cluster has a real manager and fake nodes, and unlike the cluster of
- * `quorate-cluster/testing`, it can run migrations. A scenario describes what its programs do.
- */
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import type { Manifest } from '../../../src/protocol/schemas/services.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { importServiceCluster } from '../../support/import-built.js';
 import type * as Helpers from '../../support/services/service-cluster.js';
 
 /** A program without a description runs until it is stopped. */
@@ -36,8 +30,7 @@ export class Releases {
 
   /** `root` is the folder of a built clone. The cluster has the node w1. */
   static async open(root: string): Promise<Releases> {
-    const path = pathToFileURL(join(root, 'dist/test/unit/services/helpers.js'));
-    const { ServiceCluster }: typeof Helpers = await import(path.href);
+    const { ServiceCluster } = await importServiceCluster(root);
     return new Releases(await ServiceCluster.withWorkers(1, { slots: SLOTS }));
   }
 

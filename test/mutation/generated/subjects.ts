@@ -19,8 +19,8 @@ export const SUBJECTS: readonly Subject[] = [
     name: 'mask',
     sources: ['src/worker/executors/secret-mask.ts', 'src/worker/service-secrets.ts'],
     tests: [
-      /mask|worker\/(service-secrets|resources|resolve-run|log-times)\./,
-      /errors\/error-text|sdk\/step-values/,
+      /mask|worker\/(service-secrets|resources\/(attempt-resources|resolve-run)|tasks\/log-times)\./,
+      /tasks\/error-text|sdk\/steps\/values/,
     ],
   },
   {
@@ -42,9 +42,10 @@ export const SUBJECTS: readonly Subject[] = [
       'src/worker/executors/handler/steps/failed-children.ts',
     ],
     tests: [
-      /saga|sdk\/undo/,
+      /saga|steps\/(undo|failed-children)/,
       /cluster\/(refusals\/)?(history|retry|bulk-retry)/,
-      /sdk\/(in-progress|step-replay|step-stories|steps)\./,
+      /commands\/(steps\/history|tasks\/retry)\.|model\/tasks\/attempts/,
+      /sdk\/steps\/(in-progress|replay|stories|steps)\./,
     ],
   },
   {
@@ -62,9 +63,9 @@ export const SUBJECTS: readonly Subject[] = [
       'src/worker/executors/handler/steps/retries.ts',
     ],
     tests: [
-      /(unit|integration)\/.*(retry|retries|saga)/,
-      /cluster\/(attempts|tasks)\.|refusals\/halts|api\/bulk/,
-      /sdk\/(batch-isolation|step-backoffs|step-limits|steps|workflow-failures)\./,
+      /(unit|integration)\/.*(retry|retries|saga|failed-children)/,
+      /tasks\/(attempts|life-cycle)\.|refusals\/halts|api\/bulk/,
+      /sdk\/(tasks\/batch-isolation|steps\/(backoffs|limits|steps)|workflows\/failures)\./,
     ],
   },
   {
@@ -77,7 +78,10 @@ export const SUBJECTS: readonly Subject[] = [
       'src/manager/services/probation-view.ts',
       'src/scheduler/rollout-search.ts',
     ],
-    tests: [/probation/, /deployments\/registration/, /services\/old-version/],
+    tests: [
+      /probation|failure-blame|(awaited|standby)-workers/,
+      /deployments\/registration|planning\/old-version/,
+    ],
   },
   {
     name: 'deployments',
@@ -108,14 +112,18 @@ export const SUBJECTS: readonly Subject[] = [
       'src/manager/shared/roles.ts',
     ],
     tests: [
-      /manager\/security\//,
-      /permissions|rights|cluster\/scope|refusals\/retry|api\/proxy-port/,
+      /(api|manager|model)\/access\/|keys\/certificates|handlers\/access\/|events\/audit|revoked-tokens/,
+      /permissions|rights|refusals\/retry/,
     ],
   },
   {
     name: 'services',
     sources: ['src/scheduler/services'],
-    tests: [/\/services[/.]/, /probation\/standby/],
+    tests: [
+      /(integration|scheduler)\/services\/|\/services\.|standby/,
+      /integration\/(nodes|volumes|backups\/(safeguards|volumes))/,
+      /deployments\/(appl|compose|differences|single-node)/,
+    ],
   },
 ];
 

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 
 /** The checks themselves write these files, which must not keep a run from continuing. */
-const OUTPUT_OF_CHECKS = /^(test\/checks\/(records\/|found-seeds\.json)|bench\/results\/)/;
+const OUTPUT_OF_CHECKS = /^(test\/runner\/checks\/(records\/|found-seeds\.json)|bench\/results\/)/;
 const COMMIT_DIGITS = 10;
 
 /** Follows the commit of a run if there were uncommitted changes. */

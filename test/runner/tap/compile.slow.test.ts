@@ -33,7 +33,7 @@ t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
         'word.js': `export const word = 'old';`,
         build: { 'library.js': `console.log('bundled');` },
       },
-      test: { 'a.test.js': '', 'groups.js': '' },
+      test: { 'a.test.js': '', runner: { 'groups.js': '' } },
     },
   });
   for (const path of ['.taprc', 'test/runner/tap'])

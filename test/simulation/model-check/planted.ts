@@ -20,7 +20,7 @@ export interface Edit {
 export async function plant(name: string, edits: readonly Edit[]): Promise<Shell> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-model-'));
   try {
-    cpSync(join(import.meta.dirname, '..', '..', 'raft'), folder, { recursive: true });
+    cpSync(join(import.meta.dirname, '../../../raft'), folder, { recursive: true });
     writeFileSync(join(folder, 'package.json'), '{"type":"module"}');
     for (const { file, find, replace } of edits) {
       const path = join(folder, file);

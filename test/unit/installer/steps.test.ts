@@ -5,7 +5,7 @@ import { type RunContext, StepRunner } from '../../../src/installer/steps.js';
 import t from '../../support/exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.js';
 import { containing } from '../../support/pattern.js';
-import { NEW, toSituation } from '../installer/cluster-story.js';
+import { NEW, toSituation } from './cluster-story.js';
 
 const BEGUN = 'the restart has begun';
 

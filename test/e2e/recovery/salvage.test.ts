@@ -9,6 +9,7 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import { Level } from 'level';
 import { readAccess } from '../../../src/agent/files.js';
 import { type AgentOptions, startAgent } from '../../../src/agent/index.js';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
@@ -25,6 +26,7 @@ import { openStopped } from '../../../src/manager/bootstrap/stopped-manager.js';
 import { taskId } from '../../../src/model/ids.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
+import { LOG_END, logKey } from '../../../storage/keys.js';
 import { readRemains } from '../../../storage/salvage.js';
 import { temporary } from '../../support/e2e/cluster.js';
 import { Terminal } from '../../support/e2e/pages.js';
@@ -205,6 +207,23 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
   assertSame(await inspect(saved, ids), 'a lost write of the state is made again from the log');
 });
 
+/**
+ * Runs `change` on a stopped directory, and then writes the log's earlier entries again, as if a
+ * crash had undone their deletion. Otherwise LevelDB may or may not have dropped those entries.
+ */
+async function keepLogThrough(directory: string, change: () => Promise<void>): Promise<void> {
+  const encodings = { keyEncoding: 'view', valueEncoding: 'view' };
+  const db = new Level<Uint8Array, Uint8Array>(join(directory, 'db'), encodings);
+  const records = await db.iterator({ gte: logKey(0), lt: LOG_END }).all();
+  await db.close();
+
+  await change();
+
+  await db.open();
+  await db.batch(records.map(([key, value]) => ({ type: 'put', key, value })));
+  await db.close();
+}
+
 t.test('tasks that have finished after a recovery stay finished', async (t) => {
   const root = temporary(t);
   const [data, intact, saved] = [join(root, 'data'), join(root, 'intact'), join(root, 'saved')];
@@ -212,9 +231,11 @@ t.test('tasks that have finished after a recovery stay finished', async (t) => {
   await first.client.run('echo', 1, { id: 'before' });
   await first.close();
 
-  const recovery = await Recovery.open(data);
-  await recovery.begin(systemRandom, Date.now());
-  await recovery.close();
+  await keepLogThrough(data, async () => {
+    const recovery = await Recovery.open(data);
+    await recovery.begin(systemRandom, Date.now());
+    await recovery.close();
+  });
 
   const { client, close } = await start(t, data);
   await client.tokens.create({ name: 'new', role: 'admin' });

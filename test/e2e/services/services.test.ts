@@ -181,9 +181,9 @@ services:
 
       // Only blog's service remains. Its short name is enough to read its log, but not to remove
       // it.
-      t.match(await apply('name: shop', '--prune'), {
+      t.match(await apply('name: shop\nqueues: { mail: {} }', '--prune'), {
         code: 0,
-        stdout: /^- service my_db\n! volume data/,
+        stdout: /^- service my_db\n! volume data/m,
       });
       await waitFor('its removal', async () => (await client.services.list()).length === 1);
       t.match(await readLog('my_db'), /\| blog\.my_db\.\n/);

@@ -4,6 +4,7 @@
  */
 
 import { taskId } from '../../../../src/model/ids.js';
+import { OLDEST_VERSION } from '../../../../src/model/versions.js';
 import { item, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
@@ -182,11 +183,15 @@ t.test('a task that is being undone accepts a retry, but not once it is undone',
   cluster.refuses(RETRY, { code: 'retryRejected', reason: /it has been undone/ });
 });
 
-t.test('a task that is being undone takes no signal', async () => {
+t.test('a task that is being undone takes no signal, except under version 9', async () => {
   const cluster = start().append('a', UNDOABLE, HOLD).end('a', 'failed');
 
   const signal = { type: 'signal', taskId: A, name: 'paid', payload: '1' } as const;
   cluster.refuses(signal, { code: 'taskFinished', state: 'failed' });
+
+  const old = new Story();
+  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = OLDEST_VERSION;
+  old.start('a').append('a', UNDOABLE, HOLD).end('a', 'failed').accepts(signal);
 });
 
 t.test('a task is not retried once the steps after its irreversible step are undone', async () => {

@@ -21,7 +21,7 @@ t.test('a mistyped command writes no file', async (t) => {
     verfy: 'backup verify',
     stroe: 'backup store',
     keys: 'backup key',
-    rm: 'backup delete',
+    remove: 'backup delete',
     status: 'backup store',
     help: 'backup --help',
     restore: 'restore',

@@ -68,6 +68,11 @@ export class DeferredTables implements Deferral {
     await finish(this.verifyFiles());
   }
 
+  /** Takes back the count of `begin`, for a start that has found the database in use. */
+  cancel(): void {
+    if (this.range !== null) this.#writeCount(this.#unverifiedStarts);
+  }
+
   /** Verifies the tables that may hold this key. Throws `storageDamaged`. */
   verifyKey(key: Uint8Array): void {
     for (const [name, { smallest, largest, bytes }] of this.#tables) {
@@ -97,7 +102,12 @@ export class DeferredTables implements Deferral {
   }
 
   markVerified(): void {
-    if (!this.#isSuspect) rmSync(join(this.#path, UNVERIFIED), { force: true });
+    if (this.#isSuspect) return;
+    try {
+      rmSync(join(this.#path, UNVERIFIED), { force: true });
+    } catch {
+      // A count that stays only slows a later start down, which is no reason to stop the manager.
+    }
   }
 
   markSuspect(): void {

@@ -82,7 +82,7 @@ export interface Deferral {
    * always right.
    */
   verifyFiles(): AsyncIterable<void>;
-  /** Records that all files and records have been verified. */
+  /** Records that all files and records have been verified. Never throws. */
   markVerified(): void;
   /** Makes the next start verify everything first. Never throws. */
   markSuspect(): void;

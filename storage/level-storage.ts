@@ -243,8 +243,14 @@ async function openChecked(
     : await dropTails(directory, [], hasAcknowledgedEntries);
 
   await deferral.begin();
-  const database = await openDatabase(directory, options, { createIfMissing: false });
-  return { database, droppedTail, deferral };
+  try {
+    const database = await openDatabase(directory, options, { createIfMissing: false });
+    return { database, droppedTail, deferral };
+  } catch (error) {
+    // Otherwise, a process that keeps trying the lock would use up the quick starts.
+    if (error instanceof StorageError && error.code === 'storageLocked') deferral.cancel();
+    throw error;
+  }
 }
 
 /**

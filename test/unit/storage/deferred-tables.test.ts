@@ -9,6 +9,7 @@
 import {
   cpSync,
   existsSync,
+  mkdirSync,
   mkdtempSync,
   readFileSync,
   rmSync,
@@ -244,6 +245,26 @@ t.test('a few brief starts in a row are quick, and the next one verifies everyth
   for (let start = 0; start < MAX_UNVERIFIED_STARTS + 2; start++)
     deferred.push(await startBriefly(directory));
   t.same(deferred, [...quickStarts, false, true]);
+});
+
+t.test('starts that find the directory in use are not counted', async (t) => {
+  const directory = copySpecimen();
+  const holder = await open(directory);
+  for (let start = 0; start < MAX_UNVERIFIED_STARTS; start++)
+    await t.rejects(open(directory), { code: 'storageLocked' });
+  await holder.close();
+  t.ok(await startBriefly(directory));
+});
+
+t.test('a count that cannot be deleted stops neither the check nor a start', async (t) => {
+  const directory = copySpecimen();
+  const storage = await open(directory);
+  // Unlike a file without permissions, a folder stops root too.
+  rmSync(join(directory, 'db', UNVERIFIED));
+  mkdirSync(join(directory, 'db', UNVERIFIED));
+  await t.resolves(runCheck(storage));
+  await storage.close();
+  t.equal(await startBriefly(directory), false);
 });
 
 t.test('damage is found even if no process lives long enough for the check', async (t) => {

@@ -7,8 +7,8 @@ import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import { openCodeCache } from '../shared/chunk-loader.js';
 import { systemClock } from '../shared/clock.js';
 import { createFinder } from './installed.js';
-import { keepChunks } from './keep-chunks.js';
 import type { ThreadSetup } from './messages.js';
+import { keepChunks } from './preload-bundle.js';
 
 /** By then the first tasks have usually run, so the cache will contain their code too. */
 const SAVE_CACHE_AFTER_MS = 3000;

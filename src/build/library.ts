@@ -6,7 +6,7 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { isBuiltin } from 'node:module';
 import { basename, dirname, relative } from 'node:path';
 import { type BuildOptions, build, type OutputChunk, type Plugin } from 'rolldown';
-import { THREAD_CHUNKS_FILE } from '../agent/keep-chunks.js';
+import { THREAD_CHUNKS_FILE } from '../agent/preload-bundle.js';
 import { packageName, packageRoot } from '../shared/package.js';
 import { readPythonFiles, THREADS } from '../worker/shared/assets.js';
 import { nameChunk } from './chunk-names.js';

@@ -1,6 +1,6 @@
 import type { SerializedError } from '../model/task.js';
 import { formatErrorChain, formatStack } from '../model/tasks/error-text.js';
-import { shareAcrossCopies } from '../model/util/shared-class.js';
+import { shareAcrossCopies } from '../model/util/instanceof.js';
 import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import { InvalidInputError } from '../protocol/handlers.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';

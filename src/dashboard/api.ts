@@ -2,8 +2,8 @@
 import { parseDocument, stringifyJson } from '../model/util/json-numbers.js';
 import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
+import { takesStamp, toStampHeaders } from '../protocol/late-write-headers.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
-import { takesStamp, toStampHeaders } from '../protocol/write-stamp.js';
 import { forgetLogin, getLoginHeaders, storeLogin } from './stored-login.js';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */

@@ -10,16 +10,16 @@ import { type AddressInfo, createServer, type Server } from 'node:net';
 import { createHttpTransport, download } from '../client/transport/http-call.js';
 import { fromProblem, type Problem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
-import type { RouteName } from '../protocol/routes.js';
-import type { ClusterView } from '../protocol/schemas/cluster.js';
-import { parseToken } from '../protocol/token.js';
-import type { RequestResult } from '../protocol/transport.js';
 import {
   CALL_ID_LENGTH,
   takesStamp,
   UNKNOWN_TERM,
   type WriteStamp,
-} from '../protocol/write-stamp.js';
+} from '../protocol/late-write-headers.js';
+import type { RouteName } from '../protocol/routes.js';
+import type { ClusterView } from '../protocol/schemas/cluster.js';
+import { parseToken } from '../protocol/token.js';
+import type { RequestResult } from '../protocol/transport.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
 import { readContexts } from '../terminal/contexts.js';

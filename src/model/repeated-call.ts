@@ -3,9 +3,9 @@
  * the response is lost. The task runs and fails again, and only then does the client repeat its
  * request. Nothing about the task shows that this request is not a new retry.
  *
- * All tries of a call have the same id (protocol/write-stamp.ts). The leader puts that id into the
- * command, and `apply` records each such command that it accepts. If the id comes again, even under
- * another leader, the command succeeds without changing anything.
+ * All tries of a call have the same id (protocol/late-write-headers.ts). The leader puts that id
+ * into the command, and `apply` records each such command that it accepts. If the id comes again,
+ * even under another leader, the command succeeds without changing anything.
  */
 
 import type { Revision, TaskId } from './ids.js';

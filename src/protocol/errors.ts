@@ -1,4 +1,4 @@
-import { shareAcrossCopies } from '../model/util/shared-class.js';
+import { shareAcrossCopies } from '../model/util/instanceof.js';
 
 /** The stable error codes (RFC 9457). docs/reference/errors.md explains each. */
 export const API_ERRORS = {
@@ -218,7 +218,7 @@ export class CompactedError extends QuorateError {
 }
 shareAcrossCopies(CompactedError, 'CompactedError');
 
-/** A write has named another term than the current `term` (write-stamp.ts). */
+/** A write has named another term than the current `term` (late-write-headers.ts). */
 export class WrongTermError extends QuorateError {
   readonly term: number;
 

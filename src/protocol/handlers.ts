@@ -5,7 +5,7 @@
  */
 
 import type { TaskState } from '../model/task.js';
-import { shareAcrossCopies } from '../model/util/shared-class.js';
+import { shareAcrossCopies } from '../model/util/instanceof.js';
 import type { TaskRequest } from './schemas/tasks.js';
 
 /** How a dependency has ended. */

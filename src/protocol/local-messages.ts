@@ -3,8 +3,8 @@
  * responses are JSON text, as over HTTP.
  */
 import type { Problem } from './errors.js';
+import type { WriteStamp } from './late-write-headers.js';
 import type { RouteName } from './routes.js';
-import type { WriteStamp } from './write-stamp.js';
 
 export interface LocalCall {
   readonly type: 'call';

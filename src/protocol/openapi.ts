@@ -5,6 +5,7 @@ import { INTERNAL, PREVIEW, PREVIEW_NOTICE } from '../model/stability.js';
 import * as backups from './backups/store-schemas.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
+import { CALL_HEADER, CALL_PATTERN, TERM_HEADER, takesStamp } from './late-write-headers.js';
 import type { Route } from './routes/route.js';
 import { isPreviewRoute, RESOURCES, type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
@@ -28,7 +29,6 @@ import * as task from './schemas/tasks.js';
 import * as usage from './schemas/usage.js';
 import * as worker from './schemas/workers.js';
 import * as workflow from './schemas/workflows.js';
-import { CALL_HEADER, CALL_PATTERN, TERM_HEADER, takesStamp } from './write-stamp.js';
 
 /** Each export of these modules that ends in `Schema` becomes a named schema. */
 const EXPORTS = {

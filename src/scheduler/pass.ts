@@ -7,8 +7,8 @@
  * that fits nowhere is *parked*: later passes try it only on nodes that have gained room. Classes
  * that differ only in size share a *bucket*, which sleeps while all of them are parked.
  *
- * The pass takes the next task from order.ts, which class-feed.ts supplies from the buckets that
- * are awake. It then looks for a node (node-search.ts), with four possible results:
+ * The pass takes the next task from order.ts, which next-candidates.ts supplies from the buckets
+ * that are awake. It then looks for a node (node-search.ts), with four possible results:
  *
  * - A node is found. The task is placed, and its room counts as used for the rest of the pass.
  * - The task excludes every node on which it fits. If it is a retried task, it is parked alone, and
@@ -52,8 +52,8 @@ import { hasAttempts, NodeSearch } from './node-search.js';
 import type { IndexedNode } from './nodes/node-group.js';
 import type { NodeQuery } from './nodes/node-index.js';
 import { takesOneSlot } from './nodes/packing.js';
-import { ClassFeed } from './order/class-feed.js';
 import type { Bucket } from './order/class-index.js';
+import { ClassFeed } from './order/next-candidates.js';
 import type { NextTask, TaskOrder } from './order/order.js';
 import type { PassContext } from './pass-context.js';
 

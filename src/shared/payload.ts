@@ -19,6 +19,7 @@ import {
   type SerializedValue,
 } from '../model/tasks/payload.js';
 import { compressedBytes } from '../model/tasks/payload-size.js';
+import { shareAcrossCopies } from '../model/util/instanceof.js';
 import {
   parsePayload,
   RawNumber,
@@ -26,7 +27,6 @@ import {
   toBigInt,
   toRawNumber,
 } from '../model/util/json-numbers.js';
-import { shareAcrossCopies } from '../model/util/shared-class.js';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {

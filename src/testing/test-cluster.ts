@@ -24,7 +24,7 @@ import { nextDueMs } from '../scheduler/timers.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { defer } from '../shared/deferred.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
-import { getCurrentOwner } from '../worker/executors/handler/code-owner.js';
+import { getCurrentOwner } from '../worker/executors/handler/current-attempt.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
 import type { WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';

@@ -25,7 +25,7 @@ import { ignoreInGit } from '../shared/git-ignore.js';
 import type { Logger } from '../shared/logger.js';
 import { listIdentityDirectories, MANAGERS_FILE, toFolder } from './data-dir.js';
 import { readStoredManagers } from './known-managers.js';
-import { readMark } from './volumes/volume-marks.js';
+import { readMark } from './volumes/metadata-files.js';
 
 const PROBE_TIMEOUT_MS = 5000;
 const RETRY_MS = 500;

@@ -1,5 +1,5 @@
 /*
- * Starts and stops the parts of a worker (parts.ts) in the right order.
+ * Starts and stops the parts of a worker (wiring.ts) in the right order.
  *
  * A start first prepares the machine (`#prepare`), and then runs the session with the leader. The
  * worker can end in three ways, even in the middle of its start:
@@ -16,14 +16,14 @@ import { systemClock, waitAtMost } from '../shared/clock.js';
 import { defer } from '../shared/deferred.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import { describeThrown } from './executors/describe-thrown.js';
-import { InstanceHint } from './executors/docker/instance-hint.js';
-import type { CodeOwner } from './executors/handler/code-owner.js';
+import { InstanceHint } from './executors/docker/adoption-marker.js';
+import type { CodeOwner } from './executors/handler/current-attempt.js';
 import { installFaultHandlers, type ProcessExit } from './executors/handler/faults.js';
 import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';
 import { parseCloseOptions, type WorkerCloseOptions } from './options.js';
-import { WorkerParts } from './parts.js';
 import { closeOnSignals } from './signals.js';
 import { addGpus, loadIdentity, openSecrets, openVolumes, type Startup } from './startup.js';
+import { WorkerParts } from './wiring.js';
 
 /** How long a stopping worker waits for its last acknowledgements. */
 const LAST_ACKS_MS = 5000;

@@ -1,5 +1,5 @@
 /*
- * The public class `Worker`. parts.ts creates the parts behind it, and lifecycle.ts starts and
+ * The public class `Worker`. wiring.ts creates the parts behind it, and lifecycle.ts starts and
  * stops them.
  */
 
@@ -11,10 +11,10 @@ import type { Isolation } from './executors/exec/launcher.js';
 import { getDefaultNodeId } from './identity.js';
 import { WorkerLifecycle } from './lifecycle.js';
 import { checkWorkerOptions, type WorkerCloseOptions, type WorkerOptions } from './options.js';
-import { MAX_SLOTS, type WorkerParts } from './parts.js';
 import type { SessionStats } from './session.js';
 import type { AttemptStats } from './tasks/attempt-counts.js';
 import type { WorkerEvents, WorkerListener } from './tasks/events.js';
+import { MAX_SLOTS, type WorkerParts } from './wiring.js';
 
 /**
  * Counters since the worker started: its attempts by outcome, its registrations and its reports.

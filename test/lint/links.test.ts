@@ -16,7 +16,7 @@ function walk(folder: string): string[] {
 }
 
 const files = new Set(walk(root));
-/** Every suffix of every path, so that `replica/parts.ts` and `parts.ts` both match. */
+/** Every suffix of every path, so that `replica/wiring.ts` and `wiring.ts` both match. */
 const endings = new Set(
   [...files].flatMap((path) => path.split('/').map((_, at, parts) => parts.slice(at).join('/'))),
 );

@@ -12,7 +12,7 @@ Every call can be repeated, because it carries an id. For a submit, that holds o
 retry window, after which they may have run the task and forgotten it.
 
 A try that the client has given up may still arrive later. So each try of a write names its call, its own
-number and the cluster's term, by which the leader refuses it then (src/protocol/write-stamp.ts).
+number and the cluster's term, by which the leader refuses it then (src/protocol/late-write-headers.ts).
 """
 
 from __future__ import annotations

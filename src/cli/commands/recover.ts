@@ -7,7 +7,7 @@ import { logIndex } from '../../../raft/ids.js';
 import { getStartCommand } from '../../agent/files.js';
 import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
 import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
-import type { CommandRef } from '../../manager/bootstrap/void-command.js';
+import type { CommandRef } from '../../manager/bootstrap/skip-bad-command.js';
 import { ConfigError } from '../../manager/shared/config.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';

@@ -1,4 +1,4 @@
-import { shareAcrossCopies } from '../../model/util/shared-class.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 
 /** An address of a manager is not valid. */

@@ -19,10 +19,10 @@
 
 import { type ClusterRef, compareClusters } from '../../protocol/cluster-timeline.js';
 import type { Problem } from '../../protocol/errors.js';
+import { UNKNOWN_TERM } from '../../protocol/late-write-headers.js';
 import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.js';
 import type { LeaderResponse } from '../../protocol/schemas/cluster.js';
 import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.js';
-import { UNKNOWN_TERM } from '../../protocol/write-stamp.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import { jitter, type Random } from '../../shared/random.js';
 import { isLeaderResponse } from '../transport/response.js';

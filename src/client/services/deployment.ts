@@ -3,7 +3,7 @@
  * never affects the deployment itself.
  */
 
-import { shareAcrossCopies } from '../../model/util/shared-class.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import { type Clock, sleep } from '../../shared/clock.js';

@@ -6,7 +6,7 @@
  */
 
 import { isPreflightId } from '../../model/tasks/kind.js';
-import { shareAcrossCopies } from '../../model/util/shared-class.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { type Clock, sleep } from '../../shared/clock.js';

@@ -1,7 +1,7 @@
 import { setMaxListeners } from 'node:events';
 import { isId } from '../../model/ids.js';
 import type { Progress } from '../../model/task.js';
-import { shareAcrossCopies } from '../../model/util/shared-class.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { Clock } from '../../shared/clock.js';

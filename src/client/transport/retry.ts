@@ -16,21 +16,21 @@
  *   that sets a value sets it again, even if somebody else has changed the value in between.
  *   docs/reference/repeated-calls.md lists what each write does.
  * - An abandoned attempt may still arrive. Each attempt of a write has a stamp, so that the leader
- *   can refuse it then (protocol/write-stamp.ts).
+ *   can refuse it then (protocol/late-write-headers.ts).
  * - If an ambiguous write runs out of time, it fails with `outcomeUnknown`. The codes `noLeader`
  *   and `overloaded` tell the caller that nothing has happened.
  */
 
 import { type ErrorCode, type Problem, QuorateError } from '../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
-import { isSubmit, isWrite, type RouteName, routes } from '../../protocol/routes.js';
-import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.js';
 import {
   CALL_ID_LENGTH,
   takesStamp,
   UNKNOWN_TERM,
   type WriteStamp,
-} from '../../protocol/write-stamp.js';
+} from '../../protocol/late-write-headers.js';
+import { isSubmit, isWrite, type RouteName, routes } from '../../protocol/routes.js';
+import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.js';
 import { type Clock, pause } from '../../shared/clock.js';
 import { jitter, type Random, randomString, systemRandom } from '../../shared/random.js';
 import { parseDurationOption } from '../duration.js';

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net';
 import { type NumberParser, toBigInt } from '../../model/util/json-numbers.js';
 import type { EventLine } from '../../protocol/events.js';
 import type { RequestInput } from '../../protocol/http.js';
+import { toStampHeaders } from '../../protocol/late-write-headers.js';
 import { LineSplitter } from '../../protocol/ndjson.js';
 import type { Route } from '../../protocol/routes/route.js';
 import {
@@ -24,7 +25,6 @@ import type {
   Transport,
   WatchOptions,
 } from '../../protocol/transport.js';
-import { toStampHeaders } from '../../protocol/write-stamp.js';
 import { type Clock, systemClock } from '../../shared/clock.js';
 import { hostNames } from '../../shared/host-names.js';
 import { decodeToValues } from '../../shared/payload.js';

@@ -46,7 +46,7 @@ import { changeServiceByHand } from './deployments/manual-changes.js';
 import { rollbackApplication } from './deployments/roll-back.js';
 import { issueCertificate } from './nodes/owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes/registry.js';
-import { resumeAfter } from './queues/group-halts.js';
+import { resumeAfter } from './queues/ordered-groups.js';
 import { pause, pauseGroup, resume, resumeGroup } from './queues/pause.js';
 import { resetQueue, upsertQueue } from './queues/settings.js';
 import { isJoined } from './repeated-calls.js';

@@ -44,8 +44,8 @@ import {
 import { createNodeEntry } from './entries.js';
 import { addLabels } from './nodes/label-index.js';
 import { addUsage } from './nodes/placement.js';
-import { indexHalt } from './queues/group-halts.js';
 import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
+import { indexHalt } from './queues/ordered-groups.js';
 import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/table.js';
 import { setGroupPause } from './queues/waiting-tasks.js';
 import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';

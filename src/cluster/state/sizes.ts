@@ -62,7 +62,7 @@ const SCHEDULING_CLASS_BYTES = 1024;
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
-/** For each task that a halted group keeps from being purged (queues/group-halts.ts). */
+/** For each task that a halted group keeps from being purged (queues/ordered-groups.ts). */
 const NEED_BYTES = 64;
 const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;

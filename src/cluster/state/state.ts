@@ -35,7 +35,7 @@ import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
 import type { Retention } from './events/log.js';
 import { EventRecorder } from './events/recorder.js';
 import { NodeHealth } from './nodes/failure-rates.js';
-import { OptionPool } from './queues/option-pool.js';
+import { OptionPool } from './queues/shared-options.js';
 import { createQueues } from './queues/waiting-tasks.js';
 import { Calls } from './repeated-calls.js';
 import { Schedules } from './schedules.js';

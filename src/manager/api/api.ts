@@ -1,8 +1,8 @@
 import type { EventLine } from '../../protocol/events.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
+import type { WriteStamp } from '../../protocol/late-write-headers.js';
 import type { JsonRoute } from '../../protocol/routes.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import type { WriteStamp } from '../../protocol/write-stamp.js';
 import type { Patience } from '../overload/work-lane.js';
 import type { Caller } from '../shared/roles.js';
 

@@ -2,7 +2,7 @@
  * If a majority of the managers is lost, `quorate recover` continues the cluster from the disk of
  * one *survivor*. `open` shows what that disk holds, and `begin` makes the survivor the only
  * manager of a new timeline (timeline.ts). On the way, the operator can *void* commands, which
- * removes them from the log (void-command.ts).
+ * removes them from the log (skip-bad-command.ts).
  */
 import { join } from 'node:path';
 import type { Entry } from '../../../raft/entry.js';
@@ -16,8 +16,6 @@ import type { Random } from '../../shared/random.js';
 import { hasJoined, type ManagerEntry } from '../membership/address-book.js';
 import { requireNoQuorum } from './live-cluster.js';
 import { type Replay, type ReplayFailure, readUnapplied, replayLog } from './replay.js';
-import { copyStopped, openStopped } from './stopped-manager.js';
-import { beginTimeline, createCheckpoint } from './timeline.js';
 import {
   type CommandRef,
   findEffects,
@@ -25,7 +23,9 @@ import {
   type RejectedCommand,
   type VoidEffects,
   voidCommands,
-} from './void-command.js';
+} from './skip-bad-command.js';
+import { copyStopped, openStopped } from './stopped-manager.js';
+import { beginTimeline, createCheckpoint } from './timeline.js';
 
 /** A summary of a surviving manager's disk, for the operator who decides on recovery. */
 export interface Survivor {

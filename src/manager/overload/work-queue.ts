@@ -26,7 +26,7 @@
  * A slice is a series of callbacks in one iteration of the event loop: `#beginSlice`, one
  * `#runNextJob` for each job, and `#endSlice`. Node.js accepts only one connection per iteration,
  * so after a new connection the slice is *skipped*: it gets no time, and the next connection is
- * accepted sooner. skip-budget.ts limits how long that can go on.
+ * accepted sooner. accept-limit.ts limits how long that can go on.
  *
  * Reasons: docs/decisions/failover.md#overload.
  */
@@ -34,7 +34,7 @@
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { Clock, Timer } from '../../shared/clock.js';
-import { SkipBudget } from './skip-budget.js';
+import { SkipBudget } from './accept-limit.js';
 import {
   type Job,
   Lane,

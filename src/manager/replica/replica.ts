@@ -63,6 +63,9 @@ import {
   noLeaderError,
   stoppingError,
 } from './errors.js';
+import type { ProposalClass } from './proposals.js';
+import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
+import { runDeferredCheck } from './verify-payloads.js';
 import {
   collectStats,
   createCore,
@@ -70,10 +73,7 @@ import {
   isBusy,
   type Parts,
   type ReplicaOptions,
-} from './parts.js';
-import type { ProposalClass } from './proposals.js';
-import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
-import { runDeferredCheck } from './verify-payloads.js';
+} from './wiring.js';
 
 const STOP_WAIT_MS = 1000;
 /** The maximum length of an iteration, so that timers and sockets are served too. */

@@ -23,7 +23,7 @@ interface Receivers {
   readonly verifier: Verifier;
 }
 
-/** These functions are described in `PartsHost` (parts.ts). */
+/** These functions are described in `PartsHost` (wiring.ts). */
 interface Host {
   readonly core: () => Raft;
   readonly isAlive: () => boolean;

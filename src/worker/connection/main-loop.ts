@@ -9,8 +9,8 @@
  */
 import { write } from 'node:fs';
 import { systemClock } from '../../shared/clock.js';
-import { IS_DEBUGGED, LONGEST_MS, OWNS_PROCESS } from '../shared/block-limit.js';
-import { inspectMainThread } from './inspect-main.js';
+import { IS_DEBUGGED, LONGEST_MS, OWNS_PROCESS } from '../shared/native-hang-limit.js';
+import { inspectMainThread } from './interrupt-main-thread.js';
 import { getSharedMs, LAST_TICK, type ThreadData } from './thread.js';
 
 /** How often a blocked main loop is checked. */

@@ -14,9 +14,9 @@ import {
 import { type Clock, systemClock, type Timer } from '../../shared/clock.js';
 import { getProcessWide } from '../../shared/process-wide.js';
 import { startThread } from '../shared/assets.js';
-import { blockLimit, IS_DEBUGGED } from '../shared/block-limit.js';
+import { blockLimit, IS_DEBUGGED } from '../shared/native-hang-limit.js';
 import { ConnectionClient } from './client.js';
-import { isInspectorOpen } from './inspect-main.js';
+import { isInspectorOpen } from './interrupt-main-thread.js';
 import type { WorkerCredentials } from './keys.js';
 import type { ConnectionCommand, ConnectionEvent } from './messages.js';
 import type { ConnectionPort } from './port.js';

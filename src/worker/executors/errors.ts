@@ -10,7 +10,7 @@ import {
   RETRY_AFTER_ERROR,
 } from '../../model/tasks/attempts.js';
 import { toMilliseconds } from '../../model/text/durations.js';
-import { shareAcrossCopies } from '../../model/util/shared-class.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.js';
 import { describeThrown, isError, readProperty } from './describe-thrown.js';
 import { createOutcome, type ExecutionOutcome, type StopReason, safeString } from './executor.js';
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
 import type { VolumeRef } from '../../model/volume.js';
-import { readMark, writeGeneration, writeMark } from './volume-marks.js';
+import { readMark, writeGeneration, writeMark } from './metadata-files.js';
 import type { VolumeRemovals } from './volume-removals.js';
 
 const STAGED = /^\.restore-(\d+)-(.+)$/;

@@ -2,7 +2,7 @@
  * The volumes on a worker's disk:
  *
  *   NAME/data/                     what tasks mount
- *   NAME/id, cluster, generation   the marks, which identify this copy (volume-marks.ts)
+ *   NAME/id, cluster, generation   the marks, which identify this copy (metadata-files.ts)
  *   .restore-EPOCH-NAME/           a volume that a restore is filling (staged-volumes.ts)
  *   .set-aside/NAME@ID/            a volume that was replaced (replaced-copies.ts)
  *   .tmp-.../                      a volume that is being created or removed
@@ -24,16 +24,16 @@ import {
 } from '../../model/volume.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import { PrivateLogs } from './private-logs.js';
-import { SetAsideCopies } from './replaced-copies.js';
-import { StagedVolumes } from './staged-volumes.js';
 import {
   checkListing,
   readGeneration,
   readMark,
   writeGeneration,
   writeMark,
-} from './volume-marks.js';
+} from './metadata-files.js';
+import { PrivateLogs } from './private-logs.js';
+import { SetAsideCopies } from './replaced-copies.js';
+import { StagedVolumes } from './staged-volumes.js';
 import type { VolumeRemovals } from './volume-removals.js';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */

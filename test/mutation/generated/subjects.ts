@@ -91,7 +91,7 @@ export const SUBJECTS: readonly Subject[] = [
       'src/cluster/commands/deployments/begin.ts',
       'src/cluster/commands/deployments/history.ts',
       'src/cluster/commands/deployments/manual-changes.ts',
-      'src/cluster/commands/deployments/return-services.ts',
+      'src/cluster/commands/deployments/revert-services.ts',
       'src/cluster/commands/deployments/roll-back.ts',
       'src/cluster/queries/deployments/deployments.ts',
       'src/cluster/state/deployments.ts',

@@ -13,7 +13,7 @@ export const EXCLUSIVE: readonly Mutant[] = [
   mutant(
     'lease-not-waited-out',
     'the leader waits only for the margin of a revoked lease',
-    'src/manager/leadership/controllers/exclusive.ts',
+    'src/manager/leadership/controllers/exclusive-leases.ts',
     'leaseWaitMs(task.options.leaseDuration)',
     'leaseWaitMs(0)',
     unit('the runs of a schedule do not overlap'),

@@ -77,7 +77,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'silence-dies-with-the-leader',
     'a new leader does not know which nodes had already fallen silent',
-    'src/manager/leadership/handoff-cache.ts',
+    'src/manager/leadership/state-for-next-leader.ts',
     'nowMs - this.#receivedAt > withinMs\n      ? NONE',
     'nowMs - this.#receivedAt >= 0 ? NONE',
     unit("a dead worker's task runs elsewhere within 10 s"),

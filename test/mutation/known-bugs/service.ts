@@ -18,7 +18,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'deployment-takes-database-back',
     'old code returns to the data of a database',
-    'src/cluster/commands/deployments/return-services.ts',
+    'src/cluster/commands/deployments/revert-services.ts',
     '!isSingleWriter(running) && !isSingleWriter(target)',
     'isSingleWriter(running) || !isSingleWriter(target)',
     unit('an application runs one whole file', 'test/simulation/services/deployments.test.ts'),

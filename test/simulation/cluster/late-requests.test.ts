@@ -7,8 +7,8 @@
  * (docs/decisions/failover.md#requests-that-arrive-late).
  */
 import { QuorateClient } from '../../../src/client/index.js';
+import type { WriteStamp } from '../../../src/protocol/late-write-headers.js';
 import type { Transport } from '../../../src/protocol/transport.js';
-import type { WriteStamp } from '../../../src/protocol/write-stamp.js';
 import t from '../../support/exact-tap.js';
 import { type Call, check, type Model } from '../../support/linearizability/linearizable.js';
 import { Scenario } from '../story.js';

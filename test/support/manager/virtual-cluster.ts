@@ -21,8 +21,8 @@ import type {
   PeerTransport,
   TransportEvents,
 } from '../../../src/manager/peers/transport.js';
-import type { DivergenceStore } from '../../../src/manager/replica/parts.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
+import type { DivergenceStore } from '../../../src/manager/replica/wiring.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
 import { timedStorage } from '../../../src/manager/timed-storage.js';
 import type { Histogram } from '../../../src/metrics/histogram.js';

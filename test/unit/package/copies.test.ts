@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { build } from 'esbuild';
-import { THREAD_CHUNKS_FILE } from '../../../src/agent/keep-chunks.js';
+import { THREAD_CHUNKS_FILE } from '../../../src/agent/preload-bundle.js';
 import * as compiled from '../../../src/index.js';
 import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../support/exact-tap.js';

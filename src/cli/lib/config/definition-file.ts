@@ -6,7 +6,8 @@
  *
  * 1. definition-source.ts parses the YAML, and remembers the line of each field.
  * 2. short-forms.ts rewrites the short forms.
- * 3. For `quorate apply` only, manifest-filler.ts fills in variables and the texts of other files.
+ * 3. For `quorate apply` only, manifest-interpolation.ts fills in variables and the texts of other
+ *    files.
  *
  * The manager validates the result, and reports a mistake by the path of its field. `locate` turns
  * that path into a line of the file.
@@ -16,7 +17,7 @@ import type { Fields } from '../../../client/short-forms.js';
 import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
 import { DefinitionSource } from './definition-source.js';
-import { type ManifestContext, ManifestFiller } from './manifest-filler.js';
+import { type ManifestContext, ManifestFiller } from './manifest-interpolation.js';
 import { ShortForms } from './short-forms.js';
 
 export class DefinitionFile {

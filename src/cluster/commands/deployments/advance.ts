@@ -42,7 +42,7 @@ import {
   restoreService,
   toFormer,
   toSharedFailure,
-} from './return-services.js';
+} from './revert-services.js';
 import { resumeRollback } from './roll-back.js';
 
 type Step =

@@ -33,7 +33,7 @@ import { isServiceStored, pickSettings, storeService } from '../services/service
 import { completeDeployment } from './advance.js';
 import { addDeployment, createHistory, listChanges, putHistory } from './history.js';
 import { listParts, type Manifest } from './manifest-parts.js';
-import { listExclusive, withFormer } from './return-services.js';
+import { listExclusive, withFormer } from './revert-services.js';
 
 type Upsert = CommandOf<'upsertService'>;
 

@@ -6,7 +6,7 @@ import { getMaxReplicas, type Service } from '../../../model/service.js';
 import type { ApplyContext } from '../../state/state.js';
 import { changeService } from '../services/change.js';
 import { putHistory } from './history.js';
-import { mayHaveOverwritten } from './return-services.js';
+import { mayHaveOverwritten } from './revert-services.js';
 
 type Command = Parameters<typeof changeService>[1];
 

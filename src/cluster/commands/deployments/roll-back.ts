@@ -35,7 +35,7 @@ import {
   type ReturnPlan,
   restoreService,
   withFormer,
-} from './return-services.js';
+} from './revert-services.js';
 
 type Command = CommandOf<'rollbackApplication'>;
 

@@ -15,8 +15,8 @@ import { groupSeqOf, type Task } from '../../../model/task.js';
 import { fromTemplate } from '../../../model/workflow.js';
 import { hasDefaults, sameFields } from '../../codec/fields.js';
 import type { QueueEntry } from '../../state/entries.js';
-import { removeHalt } from '../../state/queues/group-halts.js';
 import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../../state/queues/groups.js';
+import { removeHalt } from '../../state/queues/ordered-groups.js';
 import {
   checkQueueCount,
   getOrCreateQueue,

@@ -44,7 +44,7 @@ import { storeResult } from '../../state/tasks/payloads.js';
 import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.js';
 import type { WorkflowEntry } from '../../state/workflows/graph-node.js';
 import { onBackupTaskFinished } from '../backups/tasks.js';
-import { haltGroup } from '../queues/group-halts.js';
+import { haltGroup } from '../queues/ordered-groups.js';
 import {
   onBeforeRolloutFinished,
   onInstanceFinished,

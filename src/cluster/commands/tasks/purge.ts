@@ -31,7 +31,7 @@ import { sortedStrings } from '../../codec/json.js';
 import { holdsTask } from '../../codec/records.js';
 import type { Reader } from '../../queries/workflows/workflows.js';
 import { getEventQueues } from '../../state/events/recorder.js';
-import { isKeptByHalt, removeHalt } from '../../state/queues/group-halts.js';
+import { isKeptByHalt, removeHalt } from '../../state/queues/ordered-groups.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import {
   findCachedSlot,

@@ -4,11 +4,11 @@ import { FIRST_PLACE, type LinkState, NO_RESULT, type Task } from '../../../mode
 import { withOptions } from '../../../model/tasks/spec.js';
 import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../../model/workflow.js';
 import { withCorrection } from '../../state/clock-corrections.js';
-import { removeHalt } from '../../state/queues/group-halts.js';
+import { removeHalt } from '../../state/queues/ordered-groups.js';
 import { dequeue } from '../../state/queues/waiting-tasks.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { readTexts } from '../../state/tasks/inputs-on-disk.js';
-import { findOwnHalt } from '../queues/group-halts.js';
+import { findOwnHalt } from '../queues/ordered-groups.js';
 import { dropHistory, reopenHistory } from '../steps/manual-retry.js';
 import { beginUndoing, setForced, UNDO_REASON } from '../steps/undo.js';
 import { addTask } from './create.js';

@@ -29,7 +29,7 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js
 import { isOverdue, nextDeadline } from '../../state/tasks/deadlines.js';
 import { scopedKey } from '../../state/tasks/unique-keys.js';
 import { checkTaskSpace } from '../../state/usage.js';
-import { findOwnHalt, waitsForRetry } from '../queues/group-halts.js';
+import { findOwnHalt, waitsForRetry } from '../queues/ordered-groups.js';
 import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.js';
 import { getSearchCost } from '../workflows/end-tasks.js';
 

@@ -8,7 +8,7 @@
 
 import { type ClockSegment, downtimeSince } from '../../../model/dates.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { isKeptByHalt } from '../../state/queues/group-halts.js';
+import { isKeptByHalt } from '../../state/queues/ordered-groups.js';
 import type { ClusterState } from '../../state/state.js';
 import {
   findHead,

@@ -14,8 +14,12 @@
  */
 
 import { QuorateError, WrongTermError } from '../../../protocol/errors.js';
+import {
+  type CallTry,
+  TERM_HEADER,
+  type WriteStamp,
+} from '../../../protocol/late-write-headers.js';
 import { isSubmit, type RouteName } from '../../../protocol/routes.js';
-import { type CallTry, TERM_HEADER, type WriteStamp } from '../../../protocol/write-stamp.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, toCallerKey } from '../../shared/roles.js';
 

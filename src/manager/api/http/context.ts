@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
-import type { WriteStamp } from '../../../protocol/write-stamp.js';
+import type { WriteStamp } from '../../../protocol/late-write-headers.js';
 import type { Caller } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
 import type { QueuedRequest } from './queueing.js';

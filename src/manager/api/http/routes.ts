@@ -1,8 +1,8 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import { contracts, type RequestInput } from '../../../protocol/http.js';
+import { parseStamp, takesStamp } from '../../../protocol/late-write-headers.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
-import { parseStamp, takesStamp } from '../../../protocol/write-stamp.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { ApiHandlers, CallContext } from '../api.js';
 import { getCaller } from './admission.js';

@@ -4,6 +4,12 @@ import type { IncomingMessage } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { QuorateError } from '../../../protocol/errors.js';
+import {
+  CALL_HEADER,
+  parseStamp,
+  TERM_HEADER,
+  toStampHeaders,
+} from '../../../protocol/late-write-headers.js';
 import type { LocalCall, LocalResponse } from '../../../protocol/local-messages.js';
 import { PAYLOADS_HEADER, routes, TIMEOUT_HEADER } from '../../../protocol/routes.js';
 import {
@@ -11,12 +17,6 @@ import {
   MAX_SOCKET_BODY_BYTES,
   OFFER_HEADER,
 } from '../../../protocol/submit-socket.js';
-import {
-  CALL_HEADER,
-  parseStamp,
-  TERM_HEADER,
-  toStampHeaders,
-} from '../../../protocol/write-stamp.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { LocalServer, type LocalServerOptions } from '../local.js';

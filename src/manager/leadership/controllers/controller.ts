@@ -18,11 +18,11 @@ import type { DiskLevel } from '../../shared/disk-space.js';
 import type { QueueRecorder } from '../../shared/queues/recorder.js';
 import type { Watches } from '../assignments/watches.js';
 import type { ClusterClock } from '../cluster-clock.js';
-import type { HandoffCache } from '../handoff-cache.js';
 import type { LeaderCounts } from '../leader-counts.js';
 import type { Machines } from '../manager-reports.js';
 import type { Liveness } from '../nodes/liveness.js';
 import type { StallWatch } from '../queues/stall-watch.js';
+import type { HandoffCache } from '../state-for-next-leader.js';
 
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {

@@ -47,6 +47,7 @@ import {
   recoverAttempt,
   WORKER_LABEL,
 } from './adoption.js';
+import { InstanceHint } from './adoption-marker.js';
 import type { ContainerSummary } from './api-types.js';
 import { ContainerAttempt } from './attempt.js';
 import { DockerClient, DockerUnavailableError, limitsMemory } from './client.js';
@@ -55,7 +56,6 @@ import { DEFAULT_STOP_SECONDS } from './create-request.js';
 import { ExitWatch } from './exits/process-exit.js';
 import { renameKeepingMark, type StopMark } from './exits/stop-marks.js';
 import { PulledImages } from './images/cleanup.js';
-import { InstanceHint } from './instance-hint.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';

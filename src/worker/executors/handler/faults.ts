@@ -1,6 +1,6 @@
 /**
  * All handlers of a worker share one process, so the fault of one handler can hit every task. This
- * file finds the attempt that is to blame (code-owner.ts) for three such faults:
+ * file finds the attempt that is to blame (current-attempt.ts) for three such faults:
  *
  * - An error that is thrown outside the handler's promise, as in a timer, fails only that attempt.
  *   Errors of other code have their usual effect.
@@ -10,10 +10,10 @@
 import { inspect } from 'node:util';
 import { isMainThread } from 'node:worker_threads';
 import { getProcessWide } from '../../../shared/process-wide.js';
-import { isInspectorOpen, LOOP_BLOCKED } from '../../connection/inspect-main.js';
+import { isInspectorOpen, LOOP_BLOCKED } from '../../connection/interrupt-main-thread.js';
 import { getLastTick, getSharedMs } from '../../connection/thread.js';
-import { blockLimit, OWNS_PROCESS } from '../../shared/block-limit.js';
-import { type CodeOwner, getCurrentOwner } from './code-owner.js';
+import { blockLimit, OWNS_PROCESS } from '../../shared/native-hang-limit.js';
+import { type CodeOwner, getCurrentOwner } from './current-attempt.js';
 
 export interface ProcessExit {
   /** The attempt that has caused the exit. */

@@ -8,7 +8,7 @@ import type { OutputStream } from '../exec/launcher.js';
 import type { Executor, ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
 import { AttemptOutput } from '../output.js';
 import { refuseBatchesInThreads } from './batches/slots.js';
-import { getCurrentOwner } from './code-owner.js';
+import { getCurrentOwner } from './current-attempt.js';
 import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';

@@ -42,7 +42,7 @@ import {
   listVolumePaths,
   NO_ATTEMPT_RESOURCES,
 } from '../../resources/attempt-resources.js';
-import { countHandler } from '../../shared/block-limit.js';
+import { countHandler } from '../../shared/native-hang-limit.js';
 import { describeThrown } from '../describe-thrown.js';
 import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.js';
 import {
@@ -72,7 +72,7 @@ import { Batcher } from './batches/batcher.js';
 import { mustRunAlone } from './batches/isolation.js';
 import { ItemCall } from './batches/item-call.js';
 import { SingleCalls } from './batches/single-calls.js';
-import { ATTEMPT, type CodeOwner, runAs } from './code-owner.js';
+import { ATTEMPT, type CodeOwner, runAs } from './current-attempt.js';
 import { checkHandlers } from './describe.js';
 import { GracePeriod } from './grace-period.js';
 import {

@@ -5,10 +5,10 @@
  * The test plays the workers: `sim.report` sends a report, or without items a heartbeat.
  */
 
-import { HandoffCache } from '../../../../src/manager/leadership/handoff-cache.js';
 import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.js';
 import { Leadership } from '../../../../src/manager/leadership/leadership.js';
 import { Machines } from '../../../../src/manager/leadership/manager-reports.js';
+import { HandoffCache } from '../../../../src/manager/leadership/state-for-next-leader.js';
 import { QueueRecorder } from '../../../../src/manager/shared/queues/recorder.js';
 import type { Command } from '../../../../src/model/command.js';
 import { VERSIONS } from '../../../../src/model/versions.js';

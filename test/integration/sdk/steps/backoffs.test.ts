@@ -11,7 +11,7 @@
  */
 import { Mutex } from 'async-mutex';
 import { type Handler, PostponeError, RetryAfterError } from '../../../../src/index.js';
-import { getCurrentOwner } from '../../../../src/worker/executors/handler/code-owner.js';
+import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
 import type { Test } from '../../../support/exact-tap.js';
 import t from '../../../support/exact-tap.js';
 import { containing } from '../../../support/pattern.js';

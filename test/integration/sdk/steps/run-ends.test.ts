@@ -273,7 +273,7 @@ t.test('a cancel still stops a loop whose steps were renamed', async (t) => {
 
   prefix = 'send';
   await client.cancel('main');
-  // Renamed steps look like added steps, so the cancel lets a few run (see added-steps.ts).
+  // Renamed steps look like added steps, so the cancel lets a few run (see cancel-after-deploy.ts).
   t.same([await outcomeAfter('1m'), log.length], ['cancelled', 30 + 11]);
 });
 

@@ -6,7 +6,7 @@ import {
   SkipError,
   withMiddleware,
 } from '../../../../src/index.js';
-import { getCurrentOwner } from '../../../../src/worker/executors/handler/code-owner.js';
+import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
 import t, { type Test } from '../../../support/exact-tap.js';
 import { containing } from '../../../support/pattern.js';
 import { hang, ONCE, raise, START } from '../../../support/sdk/step-cluster.js';

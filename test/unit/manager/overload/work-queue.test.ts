@@ -18,7 +18,7 @@ import { Client } from 'undici';
 import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
 import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
-import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/skip-budget.js';
+import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/accept-limit.js';
 import {
   BURST_MS,
   Lane,

@@ -13,7 +13,7 @@ import { type Logger, silentLogger } from '../../../../src/shared/logger.js';
 import { StoppedError } from '../../../../src/worker/executors/errors.js';
 import { createExecExecutor } from '../../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../../src/worker/executors/executor.js';
-import { getCurrentOwner } from '../../../../src/worker/executors/handler/code-owner.js';
+import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
 import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../../src/worker/executors/output.js';
 import { MAX_SEGMENTS, OutputRing } from '../../../../src/worker/executors/output-ring.js';

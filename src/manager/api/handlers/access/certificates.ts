@@ -24,7 +24,7 @@ import { buildChain } from '../../../keys/keyring.js';
 import { isPublicKey } from '../../../keys/recovery-key.js';
 import { deriveJoinKey } from '../../../keys/token.js';
 import { parseAddressBook } from '../../../membership/address-book.js';
-import { OnePerPass } from '../../../overload/one-per-pass.js';
+import { OnePerPass } from '../../../overload/burst-throttle.js';
 import type { Replica } from '../../../replica/replica.js';
 import { type Caller, permissionDenied } from '../../../shared/roles.js';
 import { getTrustedCas } from '../../access/client-certificate.js';

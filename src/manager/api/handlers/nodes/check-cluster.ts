@@ -4,7 +4,7 @@
 
 import { type ClusterRef, compareClusters } from '../../../../protocol/cluster-timeline.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import { verifyTimeline } from '../../../keys/timeline-proof.js';
+import { verifyTimeline } from '../../../keys/recovery-signature.js';
 import { getTrustedCas } from '../../access/client-certificate.js';
 import type { HandlersOptions } from '../options.js';
 import { getClusterRef } from '../read-consistency.js';

@@ -25,7 +25,7 @@ import { FOREIGN_ID, toVolumeRef } from '../../../../model/volume.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { RegisterBody, RegisterResponse } from '../../../../protocol/schemas/workers.js';
 import { verifyInstanceProof } from '../../../keys/instance-proof.js';
-import { signTimeline } from '../../../keys/timeline-proof.js';
+import { signTimeline } from '../../../keys/recovery-signature.js';
 import type { Replica } from '../../../replica/replica.js';
 import { requireSize } from '../../../shared/json-size.js';
 import { getTrustedCas } from '../../access/client-certificate.js';

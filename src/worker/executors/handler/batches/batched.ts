@@ -3,7 +3,7 @@ import { checkOptions } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { AnySchema, HandlerContext, OutputOf } from '../../../../protocol/handlers.js';
-import { ATTEMPT } from '../code-owner.js';
+import { ATTEMPT } from '../current-attempt.js';
 import type { BatchLimits } from './collector.js';
 
 /** The second argument of a batch's `run`. */

@@ -7,7 +7,7 @@ import type { HandlerContext } from '../../../../protocol/handlers.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError, StoppedError } from '../../errors.js';
 import { abortAndWatch } from '../abort.js';
-import { type CodeOwner, runAs } from '../code-owner.js';
+import { type CodeOwner, runAs } from '../current-attempt.js';
 import type { BatchSettings } from './batched.js';
 
 /** One attempt in a batch. */

@@ -76,7 +76,7 @@ export interface Call {
   readonly key: string;
   /** False inside `nonCancellable`, and once a cancel has begun to wait for this step. */
   isCancellable: boolean;
-  /** A cancel waits for this step (added-steps.ts). */
+  /** A cancel waits for this step (cancel-after-deploy.ts). */
   delaysCancel?: boolean;
   /** How far the handler had come in its history when it made this call. */
   readonly seen: number;

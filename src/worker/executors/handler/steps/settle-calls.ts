@@ -12,8 +12,8 @@ import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import { StoppedError } from '../../errors.js';
 import { collectResults } from '../../results.js';
-import { AddedSteps } from './added-steps.js';
 import { type Call, type StepsHost, toWaitError } from './calls.js';
+import { AddedSteps } from './cancel-after-deploy.js';
 import type { Phase } from './phase.js';
 import type { Replay } from './replay.js';
 import { Turns } from './replay-order.js';
@@ -132,7 +132,9 @@ export class Answers {
     return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.#seen, next);
   }
 
-  /** Returns true if a cancel is the next answer, but must wait for steps (added-steps.ts). */
+  /**
+   * Returns true if a cancel is the next answer, but must wait for steps (cancel-after-deploy.ts).
+   */
   delayCancel(): boolean {
     const { phase } = this.#run;
     if (phase.isCancelled || !phase.isRunning || this.#replay.isUndoRun) return false;

@@ -2,7 +2,7 @@ import { MAX_STEPS } from '../../../../model/steps/history.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { getProcessWide } from '../../../../shared/process-wide.js';
 import { SuspendedError } from '../../errors.js';
-import { getCurrentOwner } from '../code-owner.js';
+import { getCurrentOwner } from '../current-attempt.js';
 import { type Call, createAnswer } from './calls.js';
 import { listWrappedErrors } from './stored-errors.js';
 

@@ -11,7 +11,7 @@ import {
   parseStamp,
   TERM_HEADER,
   toStampHeaders,
-} from '../../../../../src/protocol/write-stamp.js';
+} from '../../../../../src/protocol/late-write-headers.js';
 import t from '../../../../support/exact-tap.js';
 
 function createManager(role: 'leader' | 'follower' | 'candidate') {

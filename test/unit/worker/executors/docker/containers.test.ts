@@ -11,12 +11,12 @@ import { inspect } from 'node:util';
 import type { ContainerRun } from '../../../../../src/model/task.js';
 import { validateImageName } from '../../../../../src/protocol/image-name.js';
 import { type Logger, silentLogger } from '../../../../../src/shared/logger.js';
+import { InstanceHint } from '../../../../../src/worker/executors/docker/adoption-marker.js';
 import { DockerClient } from '../../../../../src/worker/executors/docker/client.js';
 import { ContainerExecutor } from '../../../../../src/worker/executors/docker/executor.js';
 import { findDockerSocket } from '../../../../../src/worker/executors/docker/find-socket.js';
 import { findDigest } from '../../../../../src/worker/executors/docker/images/image.js';
 import { findRegistryLogin } from '../../../../../src/worker/executors/docker/images/registry-login.js';
-import { InstanceHint } from '../../../../../src/worker/executors/docker/instance-hint.js';
 import { readFrames } from '../../../../../src/worker/executors/docker/logs/frames.js';
 import { ContainerOutput } from '../../../../../src/worker/executors/docker/logs/output.js';
 import {

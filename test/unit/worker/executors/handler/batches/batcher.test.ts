@@ -17,7 +17,7 @@ import { sendBatch } from '../../../../../../src/worker/executors/handler/batche
 import {
   type CodeOwner,
   getCurrentOwner,
-} from '../../../../../../src/worker/executors/handler/code-owner.js';
+} from '../../../../../../src/worker/executors/handler/current-attempt.js';
 import t from '../../../../../support/exact-tap.js';
 import { ManualClock, settle } from '../../../../../support/manual-clock.js';
 

@@ -14,7 +14,7 @@ import { groupSeqOf, type Task } from '../../../model/task.js';
 import { dependencyId } from '../../../model/workflow.js';
 import { findAwaited } from '../../queries/tasks/awaited-tasks.js';
 import { findTask } from '../../queries/views.js';
-import { indexHalt, removeHalt } from '../../state/queues/group-halts.js';
+import { indexHalt, removeHalt } from '../../state/queues/ordered-groups.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
 
 /** The dependencies and workflows without which the task cannot be retried. A halt keeps them. */

@@ -57,6 +57,10 @@ interface Slot {
 /** Is called for each task that stays in the state, so that the task's payloads stay too. */
 type KeepTask = (task: Task, isDeleted?: boolean) => void;
 
+/** Whether the input, result or history of any task is unreadable. May change `records`. */
+export const hasIncompleteTask = (records: Records): boolean =>
+  new SalvagedTasks(records, createState()).losses.length > 0;
+
 /** The newest readable version of each task. `write` stores the changes. */
 export class SalvagedTasks {
   /** These tasks are kept without their texts (input, labels and headers), to save memory. */

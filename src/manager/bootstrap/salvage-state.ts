@@ -29,6 +29,7 @@ import {
   reconcile,
 } from '../../cluster/salvage/reconcile.js';
 import { Records } from '../../cluster/salvage/records.js';
+import { hasIncompleteTask } from '../../cluster/salvage/tasks.js';
 import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { CommandBatch } from '../../model/command.js';
@@ -209,7 +210,8 @@ function tryReadBatch({ kind, data }: Entry): CommandBatch | null {
  */
 async function mergeBatches(remains: Remains): Promise<Merged> {
   const { batches } = remains;
-  const needsReconciling = hasMissingBatch(remains) || remains.hasLostRecords();
+  const needsReconciling =
+    hasMissingBatch(remains) || remains.hasLostRecords() || hasMissingPayload(remains);
   if (needsReconciling && canRebuildFromLog(remains))
     return {
       records: new Records(),
@@ -255,6 +257,16 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
 function hasMissingBatch({ head, batches }: Remains): boolean {
   const firstSequence = (head?.sequence ?? 0) + 1;
   return batches.some((batch, offset) => batch.head.sequence !== firstSequence + offset);
+}
+
+/**
+ * If LevelDB compacts a damaged table, it can drop a record without an error. All files are intact
+ * afterwards, and only the task that refers to the record shows that something is missing.
+ */
+function hasMissingPayload({ records, batches }: Remains): boolean {
+  const copy = new Records(new Map(records));
+  for (const { changes } of batches) copy.write(changes);
+  return hasIncompleteTask(copy);
 }
 
 /** The last log entry that the records include, before any batch is added to them. */

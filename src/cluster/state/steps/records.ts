@@ -17,10 +17,10 @@ import {
   type HistoryTables,
   NEW_HISTORY,
 } from '../../../model/steps/stored-history.js';
-import { invariant } from '../../../model/util/invariant.js';
 import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.js';
 import type { ApplyContext, TaskEntry } from '../state.js';
 import { changeTask } from '../tasks/change.js';
+import { throwMissingRecord } from '../tasks/payloads.js';
 
 type Source = Pick<ApplyContext, 'state' | 'lookup'>;
 type Ref = Pick<HistoryHeader, 'id'>;
@@ -67,8 +67,7 @@ function find<Value>({ state, lookup }: Source, key: string): Value | undefined 
 
 function read<Value>(source: Source, key: string): Value {
   const value = find<Value>(source, key);
-  invariant(value !== undefined, 'a history has all its records', key);
-  return value;
+  return value === undefined ? throwMissingRecord(key) : value;
 }
 
 /** Reads an entry. The index must be below the history's length. */

@@ -5,7 +5,7 @@
 
 import type { AttemptResult, FullSpec, Task } from '../../../model/task.js';
 import type { EncodedPayload, Payload } from '../../../model/tasks/payload.js';
-import { invariant } from '../../../model/util/invariant.js';
+import { InvariantError } from '../../../model/util/invariant.js';
 import { toBytes, toEncodedPayload, toReference } from '../../codec/payload.js';
 import { encodeRecord, payloadKey, type RecordChange } from '../../codec/records.js';
 import type { RecordLookup } from './finished.js';
@@ -128,6 +128,14 @@ export class PayloadStore {
   }
 }
 
+/** A start cannot notice that such a record is missing, so a restart does not help. */
+export function throwMissingRecord(key: string): never {
+  throw new InvariantError(
+    `The record ${key} of a step, input or result is missing, so the disk has probably lost data. If there are other managers, let this one rejoin with \`quorate join ADDRESS --rejoin\`. Otherwise, run \`quorate recover --data-dir DIRECTORY --salvage-to NEW_DIRECTORY\`.`,
+    [],
+  );
+}
+
 export const deletePayload = ({ payloads }: PayloadState, id: number): void =>
   payloads.delete(payloadKey(id));
 
@@ -157,8 +165,8 @@ export function copyResult(
   lookup: RecordLookup,
 ): AttemptResult | null {
   if (typeof result?.payload !== 'object') return result;
-  const data = payloads.get(payloadKey(result.payload.id), lookup);
-  invariant(data !== undefined, 'the payload of a task has a record', result.payload.id);
+  const key = payloadKey(result.payload.id);
+  const data = payloads.get(key, lookup) ?? throwMissingRecord(key);
   return { ...result, payload: { ...result.payload, id: NO_RECORD, data } };
 }
 
@@ -172,7 +180,7 @@ export function readPayload(
   payload: Payload,
   lookup: RecordLookup,
 ): EncodedPayload {
-  const data = payload.data ?? payloads.get(payloadKey(payload.id), lookup);
-  invariant(data !== undefined, 'the payload of a task has a record', payload.id);
+  const key = payloadKey(payload.id);
+  const data = payload.data ?? payloads.get(key, lookup) ?? throwMissingRecord(key);
   return toEncodedPayload(payload, toBytes(data));
 }

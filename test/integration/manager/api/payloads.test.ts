@@ -169,7 +169,7 @@ t.test('a manager that cannot read a payload stops, and another one serves it', 
 
   leader.replica.storagePort.getState = () => undefined;
   t.equal(await sim.codeOf(sim.call(leader, 'getTask', { params: { id: 't4' } })), 'shuttingDown');
-  t.match(leader.fatal?.message, /the payload of a task has a record/);
+  t.match(leader.fatal?.message, /record i\/\w+ .* is missing.*--salvage-to/);
 
   sim.crash(leader);
   await sim.until(() => sim.leading !== null, 'another manager leads');

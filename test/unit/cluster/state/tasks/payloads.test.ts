@@ -17,6 +17,7 @@ import { sameInput, specFromRequest } from '../../../../../src/cluster/commands/
 import { taskView } from '../../../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../../../src/cluster/state/usage.js';
+import { salvageState } from '../../../../../src/manager/bootstrap/salvage-state.js';
 import { withLinks } from '../../../../../src/manager/tasks/dependencies.js';
 import type { Command } from '../../../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../../../src/model/ids.js';
@@ -184,7 +185,33 @@ t.test('a damaged, swapped or missing record is never taken for the input', asyn
   t.throws(() => runOf(cluster, 'a'), { code: 'damaged' });
 
   records.delete(payloadKey(1));
-  t.throws(() => runOf(cluster, 'a'), /the payload of a task has a record/);
+  t.throws(() => runOf(cluster, 'a'), /record i\/\w+ .* is missing.*--salvage-to/);
+});
+
+t.test('a salvage notices a missing payload although all files are intact', async (t) => {
+  const cluster = new Cluster();
+  for (const id of ['a', 'b']) cluster.submit(id, large(id));
+  cluster.leader.restart();
+  const { records } = cluster.leader;
+  const salvage = () =>
+    salvageState({
+      identity: null,
+      records: new Map([...records].map(([key, value]) => [key, () => value])),
+      head: null,
+      batches: [],
+      entries: new Map(),
+      lastIndex: cluster.state.revision,
+      hasUnknownEnd: false,
+      term: 1,
+      hasLostRecords: () => false,
+      findings: [],
+    });
+  t.equal((await salvage()).isComplete, true);
+
+  records.delete(payloadKey(1));
+  const { isComplete, losses, hasRevokedTokens, state } = await salvage();
+  t.same(losses, [{ id: 'a', isFailed: true, reason: 'its input is unreadable' }]);
+  t.same([isComplete, hasRevokedTokens, state.tasks.has(taskId('b'))], [false, false, true]);
 });
 
 t.test('a batch whose payloads are cut off or too many is rejected', async (t) => {

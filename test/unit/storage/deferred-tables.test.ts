@@ -21,9 +21,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { serverId } from '../../../raft/ids.js';
 import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
-import { MAX_UNVERIFIED_STARTS, UNVERIFIED } from '../../../storage/deferred-tables.js';
+import {
+  DeferredTables,
+  MAX_UNVERIFIED_STARTS,
+  UNVERIFIED,
+} from '../../../storage/deferred-tables.js';
 import { logKey, stateKey } from '../../../storage/keys.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
+import type { TableInfo } from '../../../storage/leveldb/log.js';
 import { finish } from '../../../storage/read.js';
 import { encodeRecord } from '../../../storage/record.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
@@ -134,6 +139,18 @@ t.test('a start verifies what it loads, and the check reads the payloads later',
   await runCheck(storage);
   t.notOk(existsSync(join(directory, 'db', UNVERIFIED)));
   await storage.close();
+});
+
+t.test('a table that may hold any other record is never deferred', async (t) => {
+  const { defer } = new DeferredTables(root, PAYLOAD_RANGE);
+  const isDeferred = (smallest: Uint8Array, largest: Uint8Array) =>
+    defer('000001.ldb', { smallest: { key: smallest }, largest: { key: largest } } as TableInfo);
+
+  t.equal(isDeferred(stateKey(1, 'i/1'), stateKey(1, 'i/2')), true);
+  t.equal(isDeferred(stateKey(1, 'f/1'), stateKey(1, 'i/2')), false, 'finished tasks');
+  t.equal(isDeferred(stateKey(1, 'i/1'), stateKey(1, 't/1')), false, 'unfinished tasks');
+  t.equal(isDeferred(stateKey(1, 'i/1'), stateKey(2, 'i/2')), false, 'the next generation');
+  t.equal(isDeferred(logKey(1), stateKey(1, 'i/2')), false, 'log entries');
 });
 
 t.test('payloads that fill no table are verified at the start', async (t) => {

@@ -8,7 +8,8 @@ has reached the leader.
 After a confirmation, the next copy follows in _RENEW_SECONDS. Without a confirmation, the client sends
 an *early* copy. A budget limits the early copies, so that a healthy cluster gets few of them.
 
-src/client/transport/overlapping-polls.ts has the same rules, and explains them. Here, each open copy takes a thread.
+src/client/transport/overlapping-polls.ts has the same rules, and explains them. Here, each
+open copy takes a thread.
 """
 
 from __future__ import annotations

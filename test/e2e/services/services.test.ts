@@ -1,5 +1,6 @@
 /** Services through the command line, with real programs. traefik.long.ts adds load and containers. */
-import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import { BLOCKS } from '../../support/e2e/pages.js';
@@ -349,5 +350,11 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
     { id: 'w1', state: 'ready' },
   ]);
   t.match(await client.services.get('mail.mailer'), { failureCount: 0 });
+
+  // The instance gets a grace period after its worker has died, and must not outlive the test.
+  const workerPid = local.workers.get('w1')?.pid;
   await cluster.killWorker('w1');
+  await waitFor('the removal of the scratch directory', () =>
+    readdirSync(tmpdir()).every((name) => !name.includes(`-${workerPid}.`)),
+  );
 });

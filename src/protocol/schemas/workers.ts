@@ -5,7 +5,6 @@
 
 import { type Static, Type } from 'typebox';
 import type { KeyedRateLimit } from '../../model/queue.js';
-import type { RegistryUser } from '../../model/secret.js';
 import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
 import type { ApplicationHosts } from '../../model/services/addresses.js';
 import {
@@ -20,14 +19,7 @@ import {
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
 } from '../../model/steps/history.js';
-import type {
-  ContainerRun,
-  DeviceCounts,
-  ExecRun,
-  Resources,
-  RunOptions,
-  TaskSpecOptions,
-} from '../../model/task.js';
+import type { ContainerRun, ExecRun, RunOptions } from '../../model/task.js';
 import { MAX_POSTPONE_MS, type StopCause } from '../../model/tasks/attempts.js';
 import type { SerializedValue } from '../../model/tasks/payload.js';
 import { MAX_REPORTED_ATTEMPTS } from '../../model/tasks/usage.js';
@@ -52,6 +44,7 @@ import {
   ProgressSchema,
   type TaskRequest,
   TaskRequestSchema,
+  TaskViewFields,
 } from './tasks.js';
 import { AttemptUsageSchema } from './usage.js';
 import { SetAsideCopySchema, VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
@@ -381,8 +374,184 @@ export const RenewLeasesBodySchema = Type.Object({
 /** The epochs that may run for their `leaseDuration`, counted from before the request was sent. */
 export const RenewLeasesResponseSchema = Type.Object({ renewed: Type.Array(Type.Integer()) });
 
+const AssignedPort = Type.Object({
+  name: Type.String(),
+  containerPort: Nullable(Type.Integer()),
+  static: Type.Optional(Type.Integer()),
+  protocol: Type.Optional(Type.Literal('udp')),
+  bind: Type.Optional(Type.Enum(['loopback', 'advertised'])),
+});
+
+/** The fields that an assignment has only if they apply to its task. */
+export const AssignmentFields = {
+  prefetched: Type.Unsafe<true>(
+    Type.Boolean({
+      description:
+        'Set if the attempt is prefetched. The worker may start it only when a slot is free, and must release it if that takes more than 100 ms',
+    }),
+  ),
+  slots: Type.Integer({
+    description:
+      'How many slots the attempt occupies, unless that is 1. Only sent to workers with the feature `prefetch`',
+  }),
+  /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
+  resources: ResourcesSchema,
+  /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
+  maxStepAttempts: Type.Integer(),
+  followsRetryAfter: Type.Boolean({
+    description:
+      'Set if the previous attempt threw a `RetryAfterError`. The item of a batched handler then stays in a batch, instead of running alone',
+  }),
+  onProbation: Type.Boolean({
+    description:
+      "Set during a probation, if the worker's version may be the broken version. Instead of starting the third try or the last retry of a step, the worker fails the attempt with the error code `stepMoved`, and the task continues on the other version",
+  }),
+  rateLimits: Type.Unsafe<readonly KeyedRateLimit[]>(
+    Type.Array(
+      Type.Object({
+        key: Type.String(),
+        max: Type.Integer(),
+        per: Type.Integer(),
+        burst: Type.Integer(),
+      }),
+      {
+        description:
+          'The rate limits that apply to the task. The cluster has already enforced them, but a worker that was blocked for a while can check them again',
+      },
+    ),
+  ),
+  devices: TaskViewFields.devices,
+  /** The names of secret files on the worker, and the ids of the application's secrets. */
+  secrets: TaskViewFields.secrets,
+  secretValues: Type.Record(Type.String(), Type.String(), {
+    description:
+      'The value of each APPLICATION:NAME in `secrets`. A worker must not store or log these values',
+  }),
+  /** A worker must not store or log the login. */
+  registryLogin: Type.Object(
+    { registry: Type.String(), username: Type.String(), password: Type.String() },
+    { description: "The application's login for the registry from which the image is pulled" },
+  ),
+  submittedAt: Type.Number({ description: 'When the task was submitted. Only set for handlers' }),
+  queue: Type.String({
+    description:
+      "The task's queue. Only set for handlers, and left out if the queue has the handler's name",
+  }),
+  /** `group` and `labels` are sent only for a handler, and only if they are not empty. */
+  group: Type.String(),
+  priority: Type.Integer({ description: 'Only set for handlers, and left out if it is 0' }),
+  labels: Type.Record(Type.String(), Type.String()),
+  headers: TaskViewFields.headers,
+  leaseDuration: Type.Integer({
+    description:
+      'Set if the task is exclusive. The attempt may then run only while the worker holds a lease, which lasts this many milliseconds',
+  }),
+  /** Set if the task, or its array, is a member of a workflow. */
+  workflowId: Type.String(),
+  member: Type.String({
+    description:
+      "The name that the task has in its workflow. For an element of an array, this is the array's name",
+  }),
+  parameters: Type.Record(Type.String(), Type.String(), {
+    description:
+      "The workflow's parameters for a handler. For a program or container, the parameters have already been filled into `run`",
+  }),
+  /** Set if the task is an element of an array. */
+  arrayIndex: Type.Integer(),
+  arraySize: Type.Integer(),
+  /** The beginning of a handler's history, if any. The rest is at GET /v1/nodes/{id}/history. */
+  history: HistoryPageSchema,
+  stepKey: Type.String({
+    description: "The prefix of the keys of the task's steps. Default: `taskId`",
+  }),
+  allowsIrreversible: Type.Boolean({
+    description: 'Whether the cluster version allows irreversible steps. Only set for handlers',
+  }),
+  streamLength: Type.Integer({
+    description: "How many chunks and resets the task's stream has had. Only set for handlers",
+  }),
+  /** The backoff for the steps of a handler. Missing if the task has the default backoff. */
+  backoff: TaskViewFields.backoff,
+  hasResults: Type.Boolean({
+    description:
+      "Set if the worker can read the results of the task's dependencies from /v1/nodes/{id}/results",
+  }),
+  dependencyTraces: Type.Unsafe<DependencyTraces>(
+    Type.Object(
+      { count: Type.Integer(), traceparents: Type.Array(Type.String()) },
+      {
+        description:
+          'How many dependencies the task has, and the traces of some of them. Only set if the task has a trace',
+      },
+    ),
+  ),
+  instance: Type.Unsafe<InstanceOptions>(
+    Type.Object(
+      {
+        service: Type.String(),
+        version: Type.Integer(),
+        ports: Type.Array(AssignedPort),
+        allPorts: Type.Optional(
+          Type.Array(AssignedPort, {
+            description:
+              'The complete list of ports. If it is set, use it instead of `ports`, which leaves out the ports that have `bind`',
+          }),
+        ),
+        healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
+        healthyDeadline: Type.Integer(),
+        imageDigest: Nullable(Type.String()),
+        shutdownDelay: Type.Integer(),
+        dependsOn: Type.Optional(Type.Array(Type.String())),
+        staticPorts: Type.Optional(Type.Array(Type.Integer())),
+      },
+      { description: 'Set if the task is an instance of a service. Durations are in milliseconds' },
+    ),
+  ),
+  application: Type.String({
+    description: "The application that the task's service or schedule belongs to",
+  }),
+  volumeTask: Type.Enum(['backup', 'restore'], {
+    description:
+      'Set if the worker must back up or restore volumes instead of starting `run`. Only a worker with the feature `volumeBackups` gets such a task',
+  }),
+  /** The next process of the worker must not adopt such an instance. */
+  isTemporary: Type.Unsafe<true>(
+    Type.Boolean({
+      description: 'Set for the instance in which a restore loads a dump',
+    }),
+  ),
+  preflight: Type.Unsafe<PreflightOptions>(
+    Type.Record(Type.String(), Type.Unknown(), {
+      description:
+        "Set if the task is a preflight. The worker must prepare and check the service's run, but never start it",
+    }),
+  ),
+  imageDigest: Type.String({
+    description: 'The digest of the image that a preflight or a `beforeRollout` task must use',
+  }),
+  config: Type.Unsafe<RunConfig>(
+    Type.Record(Type.String(), Type.Unknown(), {
+      description: 'The files, references and secret variables that belong to the run of a service',
+    }),
+  ),
+  volumes: Type.Unsafe<readonly (VolumeUse & VolumeRef)[]>(
+    Type.Array(
+      Type.Object({
+        ...VolumeRefSchema.properties,
+        target: Nullable(Type.String()),
+        readOnly: Type.Boolean(),
+        shared: Type.Boolean(),
+      }),
+    ),
+  ),
+};
+
+type OptionalFields = {
+  readonly [Name in keyof typeof AssignmentFields]?: Static<(typeof AssignmentFields)[Name]>;
+};
+
 /** One attempt that the worker must run. */
-export interface Assignment extends RunOptions {
+export interface Assignment extends RunOptions, OptionalFields {
   readonly taskId: string;
   readonly epoch: number;
   readonly attempt: number;
@@ -396,81 +565,6 @@ export interface Assignment extends RunOptions {
         readonly input: unknown;
         readonly payload?: SerializedValue;
       };
-  /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
-  readonly resources?: Resources;
-  /** The attempt may start only when a slot is free. It is released after waiting for 100 ms. */
-  readonly prefetched?: true;
-  /** For a worker with the feature `prefetch`: the attempt's number of slots, unless that is 1. */
-  readonly slots?: number;
-  /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
-  readonly maxStepAttempts?: number;
-  /** Set if the previous attempt threw a RetryAfterError. */
-  readonly followsRetryAfter?: boolean;
-  /**
-   * Set if a step that keeps failing must be left to the other version
-   * (model/services/probation.ts).
-   */
-  readonly onProbation?: boolean;
-  /** The rate limits of its queue and group, if any (worker/tasks/rate-guard.ts). */
-  readonly rateLimits?: readonly KeyedRateLimit[];
-  /** Missing if the task needs no devices. */
-  readonly devices?: DeviceCounts;
-  /** The names of secret files on the worker, and the ids of the application's secrets. */
-  readonly secrets?: readonly string[];
-  /** The values of the application's secrets, by id. A worker must not store or log them. */
-  readonly secretValues?: { readonly [id: string]: string };
-  /** The application's login for the image's registry. A worker must not store or log it. */
-  readonly registryLogin?: RegistryUser & { readonly password: string };
-  readonly volumes?: readonly (VolumeUse & VolumeRef)[];
-  readonly headers?: { readonly [name: string]: string };
-  /** Set for a handler: milliseconds since 1970. */
-  readonly submittedAt?: number;
-  /** Missing if a job is in its default queue. */
-  readonly queue?: string;
-  /** `group` and `labels` are sent only for a handler, and only if they are not empty. */
-  readonly group?: string;
-  readonly labels?: { readonly [name: string]: string };
-  /** Sent only for a handler, and only if it is not 0. */
-  readonly priority?: number;
-  /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
-  readonly leaseDuration?: number;
-  /** Set if the task, or its array, is a member of a workflow. `member` is that member's name. */
-  readonly workflowId?: string;
-  readonly member?: string;
-  /** Only for a handler. The parameters of a program or container are filled into `run`. */
-  readonly parameters?: { readonly [name: string]: string };
-  /** Set if the task is an element of an array. */
-  readonly arrayIndex?: number;
-  readonly arraySize?: number;
-  /** Set if the task has dependencies, whose results are at GET /v1/nodes/{id}/results. */
-  readonly hasResults?: boolean;
-  readonly dependencyTraces?: DependencyTraces;
-  /** The beginning of a handler's history, if any. The rest is at GET /v1/nodes/{id}/history. */
-  readonly history?: HistoryPage;
-  /** The prefix of the idempotency keys of the task's steps. Missing if the prefix is `taskId`. */
-  readonly stepKey?: string;
-  /** The length of the task's stream so far. Only set for handlers. */
-  readonly streamLength?: number;
-  /** Set for a handler if the cluster version allows irreversible steps. */
-  readonly allowsIrreversible?: boolean;
-  /** The backoff for the steps of a handler. Missing if the task has the default backoff. */
-  readonly backoff?: TaskSpecOptions['backoff'];
-  /** Set if the task's service or schedule belongs to an application. */
-  readonly application?: string;
-  /** Set if the task is an instance of a service. */
-  readonly instance?: InstanceOptions;
-  /** If it is set, the worker ignores `run`, and backs up or restores volumes instead. */
-  readonly volumeTask?: 'backup' | 'restore';
-  /**
-   * The instance only serves to load a dump, so the next process of the worker must not adopt it.
-   */
-  readonly isTemporary?: true;
-  /** If it is set, the run must only be prepared and checked, and never started. */
-  readonly preflight?: PreflightOptions;
-  /** The digest that a preflight or `beforeRollout` uses instead of the image's tag. */
-  readonly imageDigest?: string;
-  /** Set if `run` belongs to a service. The worker then resolves the references in `run`. */
-  readonly config?: RunConfig;
 }
 
 /**

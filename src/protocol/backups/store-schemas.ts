@@ -2,7 +2,7 @@
 import { type Static, Type } from 'typebox';
 import { MAX_KEPT, REGION_PATTERN } from '../../model/backups/store.js';
 import { RecoveryKeyBodySchema } from '../schemas/access.js';
-import { Closed, Duration, Nullable } from '../schemas/common.js';
+import { Closed, closed, Duration, Nullable } from '../schemas/common.js';
 
 const To = Type.String({ maxLength: 512, description: 's3://BUCKET or s3://BUCKET/PREFIX' });
 const Endpoint = Nullable(
@@ -20,9 +20,7 @@ const RetentionFields = {
   daily: Count(0, 'For how many days that have a backup one backup is kept. Default: 30'),
 };
 
-export const RetentionSchema = Type.Partial(Type.Object(RetentionFields), {
-  additionalProperties: false,
-});
+export const RetentionSchema = Type.Partial(Type.Object(RetentionFields), closed);
 
 export const StoredBackupSchema = Type.Object({
   id: Type.String(),

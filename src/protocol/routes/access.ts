@@ -6,6 +6,10 @@
 
 import { ADMIN, PUBLIC, type Route } from './route.js';
 
+const LOGIN = { where: 'leader', role: 'read', scoped: 'allow', internal: true } as const;
+const CERTIFICATE = { where: 'leader', role: 'certificate', scoped: 'filter' } as const;
+const MANAGER = { where: 'leader', role: 'manager', scoped: 'deny', internal: true } as const;
+
 export const accessRoutes = {
   setRecoveryKey: {
     ...ADMIN,
@@ -15,22 +19,16 @@ export const accessRoutes = {
       'Set a new recovery key. Backups will encrypt the CA for this key. The cluster only receives the public half of the key',
   },
   createLogin: {
+    ...LOGIN,
     method: 'POST',
     path: '/v1/login',
-    where: 'leader',
-    role: 'read',
-    scoped: 'allow',
-    internal: true,
     summary:
       "Exchange the request's token for a dashboard credential that expires after a day. Send the credential as `authorization: Login CREDENTIAL`",
   },
   deleteLogin: {
+    ...LOGIN,
     method: 'DELETE',
     path: '/v1/login',
-    where: 'leader',
-    role: 'read',
-    scoped: 'allow',
-    internal: true,
     summary: 'End the login in the header `authorization: Login CREDENTIAL`',
   },
   whoAmI: {
@@ -48,31 +46,24 @@ export const accessRoutes = {
       "Get the certificates of this cluster's CAs, newest last. Compare their fingerprints before you trust them",
   },
   issueCertificate: {
+    ...CERTIFICATE,
     method: 'POST',
     path: '/v1/certificates',
-    where: 'leader',
-    role: 'certificate',
-    scoped: 'filter',
     preview: true,
     summary: 'Issue or renew the certificate of a worker or manager',
   },
   createNodeToken: {
+    ...CERTIFICATE,
     method: 'POST',
     path: '/v1/node-tokens',
-    where: 'leader',
-    role: 'certificate',
-    scoped: 'filter',
     preview: true,
     summary:
       'Claim a node with a secret instead of a certificate, for a worker behind a proxy. The worker then sends `authorization: Node NODE SECRET`',
   },
   recordCertificate: {
+    ...MANAGER,
     method: 'POST',
     path: '/v1/certificates/self-issued',
-    where: 'leader',
-    role: 'manager',
-    scoped: 'deny',
-    internal: true,
     summary: 'A manager reports a certificate that it issued to itself, for the audit log',
   },
   rotateCa: {
@@ -101,12 +92,9 @@ export const accessRoutes = {
     summary: "Create a token. The token's secret text appears only in this response",
   },
   createAgentToken: {
+    ...MANAGER,
     method: 'POST',
     path: '/v1/agent-tokens',
-    where: 'leader',
-    role: 'manager',
-    scoped: 'deny',
-    internal: true,
     summary:
       "An agent replaces its own admin token. That token is valid for as long as the agent's manager is a member of the cluster",
   },

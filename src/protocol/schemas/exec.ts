@@ -84,13 +84,8 @@ export interface ExecSpec {
   readonly terminal: TerminalSize | null;
 }
 
-/** The request of a manager to a worker. Only the token that created a command may continue it. */
-export type ExecRequest = { readonly id: string; readonly tokenId: string } & (
-  | { readonly create: ExecSpec & { readonly epoch: number } }
-  | { readonly step: ExecStep }
-);
-
 const REQUEST_FIELDS = { id: Type.String(), tokenId: Type.String() };
+/** The request of a manager to a worker. Only the token that created a command may continue it. */
 export const ExecRequestSchema = Type.Union([
   Closed({
     ...REQUEST_FIELDS,
@@ -102,6 +97,7 @@ export const ExecRequestSchema = Type.Union([
   }),
   Closed({ ...REQUEST_FIELDS, step: Closed(STEP_FIELDS) }),
 ]);
+export type ExecRequest = Static<typeof ExecRequestSchema>;
 
 export const ExecResponseSchema = Type.Union([
   Type.Object({ progress: ExecProgressSchema }),

@@ -5,7 +5,7 @@ import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/qu
 import { PENDING_REASONS, type QueueSettings } from '../../model/queue.js';
 import { FINISHED_STATES } from '../../model/task.js';
 import { ClusterViewSchema } from './cluster.js';
-import { Nullable } from './common.js';
+import { Closed, Nullable } from './common.js';
 import { QueueTimesSchema, SlowTaskSchema } from './task-times.js';
 
 const byName = <Name extends string, Value>(names: readonly Name[], get: (name: Name) => Value) =>
@@ -212,10 +212,9 @@ export const QueuesResponseSchema = Type.Object({
 export const GROUP_ORDERS = ['wait', 'backlog'] as const;
 export type GroupOrder = (typeof GROUP_ORDERS)[number];
 
-export const GroupBodySchema = Type.Object(
-  { group: Type.String({ minLength: 1, maxLength: 128, description: 'The name of the group' }) },
-  { additionalProperties: false },
-);
+export const GroupBodySchema = Closed({
+  group: Type.String({ minLength: 1, maxLength: 128, description: 'The name of the group' }),
+});
 
 export const GroupViewSchema = Type.Object({
   name: Type.String({

@@ -51,13 +51,16 @@ export function usePolling(work: () => Promise<unknown>, everyMs: number): void 
   }, [work, everyMs]);
 }
 
-/** Calls the API, and repeats it every `everyMs`. */
+/** Calls the API, and repeats it every `everyMs`. While `input` is null, no request is sent. */
 export function useQuery<Name extends JsonRoute>(
   name: Name,
-  input: ApiInput<Name>,
+  input: ApiInput<Name> | null,
   everyMs: number,
 ): QueryState<ResponseOf<Name>> {
-  const load = useCallback((request: ApiInput<Name>) => callApi(name, request), [name]);
+  const load = useCallback(
+    async (request: typeof input) => request && callApi(name, request),
+    [name],
+  );
   return useLoader(load, input, everyMs);
 }
 
@@ -66,7 +69,7 @@ export function useQuery<Name extends JsonRoute>(
  * function in every render.
  */
 export function useLoader<Input, Data>(
-  load: (input: Input) => Promise<Data>,
+  load: (input: Input) => Promise<Data | null>,
   input: Input,
   everyMs: number,
 ): QueryState<Data> {

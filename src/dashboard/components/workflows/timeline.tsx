@@ -4,10 +4,7 @@ import { Section } from '../common.js';
 import { type Bar, listTimes, TimeChart } from '../time-chart.js';
 import { stageLink, stageName, stageState } from './stages.js';
 
-interface Span {
-  readonly from: number;
-  readonly to: number;
-}
+type Span = Pick<Bar, 'from' | 'to'>;
 
 const formatSpan = ({ from, to }: Span): string => duration(to - from);
 

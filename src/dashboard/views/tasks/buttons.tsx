@@ -5,25 +5,19 @@ import { pluralize } from '../../../model/text/counts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
-import { useAction, useLoader } from '../../hooks.js';
+import { useAction, useQuery } from '../../hooks.js';
 import type { Caller } from '../../rights.js';
 import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.js';
 import { SubmitButton } from './submit-dialog.js';
 
 const POLL_MS = 10_000;
 
-/**
- * Whether a workflow has succeeded. The manager then refuses to retry the workflow's cancelled
- * tasks, such as skipped tasks.
- */
-const hasSucceeded = async ({ id }: { readonly id: string | undefined }): Promise<boolean> =>
-  id !== undefined && (await callApi('getWorkflow', { params: { id } })).state === 'succeeded';
-
+/** The manager refuses to retry the cancelled or skipped tasks of a workflow that has succeeded. */
 function useWorkflowAllowsRun(task: TaskView): boolean {
-  const workflowId = task.state === 'cancelled' ? task.workflowId : undefined;
-  const { response: hasWorkflowSucceeded } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
-  // `hasWorkflowSucceeded` is null until the workflow has been loaded.
-  return workflowId === undefined || hasWorkflowSucceeded === false;
+  const id = task.state === 'cancelled' ? task.workflowId : undefined;
+  const input = id === undefined ? null : { params: { id } };
+  const { response: workflow } = useQuery('getWorkflow', input, POLL_MS);
+  return id === undefined || (workflow !== null && workflow.state !== 'succeeded');
 }
 
 /** The buttons on a task's page, or the reason why the token may not change the task. */

@@ -8,10 +8,9 @@ import {
 import { pluralize } from '../../../model/text/counts.js';
 import { addToSum } from '../../../model/util/multimap.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
 import { Section } from '../../components/common.js';
 import { listTimes, TimeChart, type TimeRow } from '../../components/time-chart.js';
-import { useLoader } from '../../hooks.js';
+import { useQuery } from '../../hooks.js';
 import type { Caller } from '../../rights.js';
 import { clusterNow, formatDateTime } from '../../text.js';
 import { describeDenial } from './actions.js';
@@ -23,12 +22,6 @@ import { OpenWaits } from './waits.js';
 const POLL_MS = 30_000;
 const PAGE_SIZE = 100;
 
-/** Reads one page of steps, by default the latest. `id` is null if the task cannot have steps. */
-async function readSteps({ id, cursor }: { id: string | null; cursor: string | undefined }) {
-  if (id === null) return null;
-  return callApi('listCheckpoints', { params: { id }, query: { limit: PAGE_SIZE, cursor } });
-}
-
 /** The attempts and steps of a task on one time axis, below the open waits of its handler. */
 export function Timeline({
   task,
@@ -39,9 +32,11 @@ export function Timeline({
   readonly exists: boolean;
   readonly caller: Caller;
 }) {
+  // Without a cursor, the latest page of steps is read.
   const [cursor, setCursor] = useState<string>();
-  const id = exists && handlerOf(task) !== null ? task.id : null;
-  const { response, refresh } = useLoader(readSteps, { id, cursor }, POLL_MS);
+  const mayHaveSteps = exists && handlerOf(task) !== null;
+  const input = { params: { id: task.id }, query: { limit: PAGE_SIZE, cursor } };
+  const { response, refresh } = useQuery('listCheckpoints', mayHaveSteps ? input : null, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);
   // A checkpoint records a step, wait or signal of the handler.
   const {

@@ -1,14 +1,10 @@
 import { type Condition, countCondition, isCondition } from '../../../model/tasks/condition.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
-import { callApi } from '../../api.js';
 import { countConditions } from '../../conditions.js';
-import { useLoader } from '../../hooks.js';
+import { useQuery } from '../../hooks.js';
 import type { Filter } from './filter.js';
 
 const POLL_MS = 3000;
-
-const readQueue = async ({ id }: { readonly id?: string | undefined }) =>
-  id === undefined ? null : callApi('getQueue', { params: { id } });
 
 /** The number of tasks in a state, or in all. Null if the managers have no counter for them. */
 export type CountTasks = (state?: string, pendingReason?: string) => number | null;
@@ -26,7 +22,8 @@ function hasCounters({ kind = 'job', ...others }: Filter): boolean {
 export function useTaskCounts(filter: Filter | null, { cluster, queues }: Overview): CountTasks {
   const isCounted = filter !== null && hasCounters(filter);
   const queueName = isCounted ? filter.queue : undefined;
-  const { response: queue } = useLoader(readQueue, { id: queueName }, POLL_MS);
+  const input = queueName === undefined ? null : { params: { id: queueName } };
+  const { response: queue } = useQuery('getQueue', input, POLL_MS);
   const isLoadingQueue = queueName !== undefined && queue === null;
   if (!isCounted || isLoadingQueue) return () => null;
 

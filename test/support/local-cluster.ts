@@ -167,9 +167,13 @@ export class LocalCluster {
   startManager(serverId: number, main?: string): Child {
     const { managerArgs: more = [] } = this.#options;
     const portOf = this.#portOf;
-    const portTo = portOf === null ? undefined : (to: number): number => portOf(serverId, to);
+    const peers = this.places.filter((member) => member.serverId !== serverId);
+    const reach = peers.flatMap(({ name, serverId: to }) =>
+      portOf === null ? [] : ['--reach', `${name}=127.0.0.1:${portOf(serverId, to)}`],
+    );
     const args = [
-      ...managerArgs(this.places, serverId, portTo),
+      ...managerArgs(this.places, serverId),
+      ...reach,
       ...this.tlsArgs('manager'),
       ...more,
       ...(this.#options.argsOf?.(serverId) ?? []),

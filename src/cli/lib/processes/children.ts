@@ -154,20 +154,8 @@ export interface LocalManager {
   readonly directory: string;
 }
 
-/** Returns a manager's arguments. `portTo` overrides the ports at which it reaches its peers. */
-export function managerArgs(
-  members: readonly LocalManager[],
-  serverId: number,
-  portTo?: (to: number) => number,
-): string[] {
+export function managerArgs(members: readonly LocalManager[], serverId: number): string[] {
   const own = members.find((member) => member.serverId === serverId) as LocalManager;
-  const reach =
-    portTo === undefined
-      ? []
-      : members
-          .filter((member) => member !== own)
-          .map((member) => `${member.name}=127.0.0.1:${portTo(member.serverId)}`);
-
   return [
     'manager',
     '--name',
@@ -181,7 +169,6 @@ export function managerArgs(
     // A reserve file is not worth it for a short-lived cluster.
     '--max-reserve-bytes',
     '0',
-    ...reach.flatMap((address) => ['--reach', address]),
   ];
 }
 

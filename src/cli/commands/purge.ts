@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { FINISHED_STATES } from '../../model/task.js';
 import { pluralize } from '../../model/text/counts.js';
 import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
 import { printResult } from '../../terminal/output.js';
@@ -23,13 +24,7 @@ export function command(): Command {
     )
     .addOption(createKindOption())
     .option('--queue <name>', 'only tasks of this queue')
-    .addOption(
-      new Option('--state <state>', 'only tasks in this state').choices([
-        'succeeded',
-        'failed',
-        'cancelled',
-      ]),
-    );
+    .addOption(new Option('--state <state>', 'only tasks in this state').choices(FINISHED_STATES));
 
   return refuseRepeats(purge).action(async (flags: Flags) => {
     const olderThan = parseDurationFlag(flags.olderThan, '--older-than');

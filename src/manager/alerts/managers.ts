@@ -140,7 +140,7 @@ export function computeClockAlerts({ host }: Leadership): Alert[] {
   // `apartMs` is set only if no majority agrees on the time, so that no clock can be blamed.
   if (apartMs === null)
     return clocks.findSkewed(host.voters(), nowMs).map(({ server, skewMs }) => {
-      const name = host.nameOf(server);
+      const name = host.members.getName(server);
       return createAlert('clockSkewed', name, describeSkew(name, skewMs));
     });
 

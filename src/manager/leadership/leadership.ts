@@ -4,6 +4,7 @@ import type { ClusterEvent } from '../../cluster/state/state.js';
 import type { Command, CommandBatch, ReportItem } from '../../model/command.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import type { NodeUsage } from '../../model/nodes/usage.js';
+import { formatManagers } from '../../model/services/managers-variable.js';
 import { NO_RESULT, type Task } from '../../model/task.js';
 import { isAtMostOnce } from '../../model/tasks/attempts.js';
 import { isJob } from '../../model/tasks/kind.js';
@@ -106,10 +107,10 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
 
 const toWatchSource = (host: LeadershipHost, term: Term): WatchSource => ({
   term,
-  lookup: (key) => host.storage.getState(key),
+  lookup: host.lookup,
   readPayload: host.readPayload,
   readTexts: host.readTexts,
-  formatManagers: () => host.formatManagers(),
+  formatManagers: () => formatManagers(host.members.managers),
   get state() {
     return host.state;
   },
@@ -186,7 +187,7 @@ export class Leadership implements ControllerContext {
     const nowMs = clock.nowMs();
     this.startedAt = nowMs;
     this.time = new ClusterClock(clock, state.nowMs, handoffCache.clusterMs(nowMs));
-    this.stalls = new StallWatch((key) => host.storage.getState(key), this.time.nowMs(), [
+    this.stalls = new StallWatch(host.lookup, this.time.nowMs(), [
       ...handoffCache.blockingQueues,
       ...listStoredBlockingQueues(state),
     ]);
@@ -469,10 +470,10 @@ export class Leadership implements ControllerContext {
   }
 
   describeQueue(name: string): QueueView {
-    const { state, storage } = this.host;
+    const { state, lookup } = this.host;
     const nowMs = this.time.nowMs();
     const view = this.countQueue(name, nowMs);
-    const pausedBy = this.#pauseActors.find(state, (key) => storage.getState(key), name, nowMs);
+    const pausedBy = this.#pauseActors.find(state, lookup, name, nowMs);
     return {
       ...view,
       bottleneck: findBottleneck(state, view, nowMs, pausedBy),

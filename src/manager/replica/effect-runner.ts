@@ -1,24 +1,19 @@
 import type { Effects } from '../../../raft/effects.js';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
-import type { RaftEvent } from '../../../raft/event.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import { decodeConfiguration, type Raft } from '../../../raft/index.js';
-import type { Storage } from '../../../storage/storage.js';
 import { backlogBytes } from '../../cluster/state/usage.js';
 import type { MonotonicTime } from '../../model/time.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Members } from '../membership/known-managers.js';
-import type { PeerTransport } from '../peers/transport.js';
 import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
 import type { ApplyDelay } from './apply-delay.js';
+import type { PartsContext } from './context.js';
 import type { GroupCommit, StateWrite } from './group-commit.js';
 import { type HeartbeatDelay, isLongAppend } from './leader/heartbeat-delay.js';
 import type { LeaderRole } from './leader/role.js';
 import type { Proposals } from './proposals.js';
 import type { Reads } from './reads.js';
-import type { ReplicaCounters } from './replica-stats.js';
-import type { Snapshots } from './snapshots/snapshots.js';
+import type { SnapshotStats } from './snapshots/host.js';
+import type { SnapshotSender } from './snapshots/sender.js';
 import type { StateMachine } from './state-machine.js';
 import { hasTooManyTexts } from './state-writer.js';
 import type { Verifier } from './verifier.js';
@@ -28,12 +23,7 @@ import { ApplyPacer } from './write-pacer.js';
 /** No entry is applied while more than this many bytes of payloads are waiting to be written. */
 const MAX_UNFLUSHED_BYTES = 32 << 20;
 
-export interface EffectRunnerOptions {
-  readonly storage: Storage;
-  readonly transport: PeerTransport;
-  readonly members: Members;
-  readonly logger: Logger;
-  readonly clock: Clock;
+export interface EffectRunnerOptions extends PartsContext {
   readonly disk: () => DiskSpace | null;
   readonly machine: StateMachine;
   readonly applyDelay: ApplyDelay;
@@ -41,20 +31,11 @@ export interface EffectRunnerOptions {
   readonly heartbeatDelay: HeartbeatDelay;
   readonly proposals: Proposals;
   readonly reads: Reads;
-  readonly snapshots: Snapshots;
+  readonly snapshotSender: SnapshotSender;
+  readonly snapshotStats: SnapshotStats;
   readonly waiters: Waiters;
   readonly verifier: Verifier;
-  readonly counters: ReplicaCounters;
   readonly role: LeaderRole;
-  /** Whether the replica takes part in Raft, which it still does while it is stopping. */
-  readonly isAlive: () => boolean;
-  /** False as soon as this manager is stopping. */
-  readonly isRunning: () => boolean;
-  readonly step: (event: RaftEvent) => void;
-  /** Schedules an iteration of the replica's loop. */
-  readonly wake: () => void;
-  /** Stops the replica after a fatal error. */
-  readonly fail: (error: unknown) => void;
 }
 
 /** Executes the Raft core's effects: writes, messages, snapshots, reads and committed entries. */
@@ -67,7 +48,7 @@ export class EffectRunner {
   }
 
   run(raft: Raft, effects: Effects): void {
-    const { machine, applyDelay, groupCommit, transport, counters, snapshots } = this.#options;
+    const { machine, applyDelay, groupCommit, transport, counters, snapshotSender } = this.#options;
     const { proposals, reads, storage, step, fail, heartbeatDelay, clock } = this.#options;
 
     for (const write of effects.writes) {
@@ -86,7 +67,7 @@ export class EffectRunner {
     if (effects.send.length > 0 && shouldFlush) transport.flush();
     groupCommit.startWrite();
 
-    for (const { to, term } of effects.snapshots) snapshots.send(to, term);
+    for (const { to, term } of effects.snapshots) snapshotSender.send(to, term);
     for (const { index, term } of effects.rejected) proposals.abandonEntry(index, term);
     for (const entry of effects.apply) {
       machine.queued.push(entry);
@@ -127,13 +108,13 @@ export class EffectRunner {
 
   /** Loads an installed snapshot. Committed entries wait meanwhile. */
   #loadSnapshot(meta: SnapshotMeta): void {
-    const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } =
-      this.#options;
+    const { machine, proposals, reads, snapshotStats, waiters } = this.#options;
+    const { members, logger, isAlive, wake, fail } = this.#options;
     machine.replace(meta).then(() => {
       if (!isAlive()) return;
 
       const { state } = machine;
-      snapshots.stats.installed += 1;
+      snapshotStats.installed += 1;
       members.learnCommitted(meta.index, meta.configuration);
       proposals.skippedTo(meta.index);
       waiters.stateReplaced(state);

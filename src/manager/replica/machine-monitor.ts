@@ -1,11 +1,9 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
 import { Machines, REPORT_TTL_MS } from '../leadership/manager-reports.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
 import { type Connectivity, type Link, listBrokenLinks } from '../membership/connectivity.js';
-import type { DigestReport, MachineStatus, PeerTransport } from '../peers/transport.js';
+import type { DigestReport, MachineStatus } from '../peers/transport.js';
 import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
 import {
   type DiskLevel,
@@ -15,28 +13,19 @@ import {
   safeWriteRate,
 } from '../shared/disk-space.js';
 import { ProxyPolls } from '../shared/proxy-polls.js';
+import type { PartsContext } from './context.js';
 
 const BROADCAST_MS = 1000;
 
-export interface MachineMonitorOptions {
-  readonly self: ServerId;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly transport: Pick<PeerTransport, 'silentMs' | 'connectedMs'>;
+export interface MachineMonitorOptions extends PartsContext {
   /** The free space of the data directory's disk; null if it is not known. */
   readonly disk: () => DiskSpace | null;
-  readonly heapCapacityBytes?: number | undefined;
   readonly flags: ClusterFlags;
   /** The flags of a manager as a leader has recorded them in the replicated state. */
   storedFlags(server: ServerId): ClusterFlags | undefined;
-  managers(): readonly { readonly id: ServerId; readonly name: string }[];
-  /** The last index that is synced and applied here, or 0 while this manager is unfit to vote. */
-  readyIndex(): number;
   /** Whether the leader's last snapshot did not fit on this manager's disk. */
   snapshotTooLarge(): boolean;
   verification(): DigestReport;
-  voters(): readonly ServerId[];
-  broadcast(status: MachineStatus): void;
 }
 
 /**
@@ -74,9 +63,11 @@ export class MachineMonitor {
     if (nowMs < this.#nextBroadcastAt) return;
     this.#nextBroadcastAt = nowMs + BROADCAST_MS;
 
-    const { self, broadcast } = this.#options;
+    const { self, members, transport } = this.#options;
     const status = this.#measure(nowMs);
-    broadcast(status);
+    for (const { id } of members.managers) {
+      if (id !== self) transport.sendMachineStatus(id, status);
+    }
     this.machines.record(self, status, nowMs);
     this.#updateBrokenLinks(nowMs);
 
@@ -94,7 +85,8 @@ export class MachineMonitor {
   }
 
   #measure(nowMs: MonotonicTime): MachineStatus {
-    const { clock, heapCapacityBytes } = this.#options;
+    const { clock, config } = this.#options;
+    const { heapCapacityBytes } = config;
     const proxySilentMs = this.proxyPolls.getSilentMs(nowMs);
     const missingLinks = this.#listMissingLinks(nowMs);
     return {
@@ -116,17 +108,17 @@ export class MachineMonitor {
    * connection, but a manager whose reports do not arrive has lost the other connection.
    */
   #listMissingLinks(nowMs: MonotonicTime): ServerId[] {
-    const { self, managers, transport } = this.#options;
+    const { self, members, transport } = this.#options;
     const isMissing = (id: ServerId): boolean => {
       const hasHadTimeToReport = transport.connectedMs(id) > REPORT_TTL_MS;
       const isUnheard = hasHadTimeToReport && this.machines.getStatus(id, nowMs) === null;
       return transport.silentMs(id) > 0 || isUnheard;
     };
-    return managers().flatMap(({ id }) => (id !== self && isMissing(id) ? id : []));
+    return members.managers.flatMap(({ id }) => (id !== self && isMissing(id) ? id : []));
   }
 
   #updateBrokenLinks(nowMs: MonotonicTime): void {
-    const ids = this.#options.managers().map(({ id }) => id);
+    const ids = this.#options.members.managers.map(({ id }) => id);
     const running = ids.filter((id) => this.machines.getStatus(id, nowMs) !== null);
     this.brokenLinks = listBrokenLinks(running, this.machines).map(([a, b]) => {
       const known = this.brokenLinks.find(({ link }) => link[0] === a && link[1] === b);
@@ -141,8 +133,8 @@ export class MachineMonitor {
 
   /** The flags of all members. */
   listFlags(): ManagerFlags[] {
-    const { self, clock, flags: own, managers, storedFlags } = this.#options;
-    return managers().map(({ id, name }) => {
+    const { self, clock, flags: own, members, storedFlags } = this.#options;
+    return members.managers.map(({ id, name }) => {
       const current = id === self ? own : this.machines.getStatus(id, clock.nowMs())?.flags;
       // An outdated report is the last choice, because an earlier leader may have stored newer
       // flags in the state.
@@ -153,8 +145,8 @@ export class MachineMonitor {
 
   /** The running managers that have the flags for backups, and can make backups. */
   listBackupManagers(): { id: ServerId; name: string; isFailing: boolean }[] {
-    const { clock, managers } = this.#options;
-    return managers().flatMap(({ id, name }) => {
+    const { clock, members } = this.#options;
+    return members.managers.flatMap(({ id, name }) => {
       const status = this.machines.getStatus(id, clock.nowMs());
       if (!status?.flags?.backupEveryMs) return [];
 

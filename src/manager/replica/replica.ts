@@ -99,7 +99,6 @@ export class Replica {
   readonly membership: Parts['membership'];
   readonly verifier: Parts['verifier'];
   readonly monitor: Parts['monitor'];
-  readonly #admission: Parts['admission'];
   readonly role: Parts['role'];
   readonly leaderChanges: Parts['leaderChanges']['counts'];
   readonly #options: ReplicaOptions;
@@ -156,7 +155,6 @@ export class Replica {
     this.membership = parts.membership;
     this.verifier = parts.verifier;
     this.monitor = parts.monitor;
-    this.#admission = parts.admission;
     this.role = parts.role;
     this.leaderChanges = parts.leaderChanges.counts;
   }
@@ -282,7 +280,7 @@ export class Replica {
 
   /** Whether this manager has stopped following the leader for lack of disk space. */
   get isStalledByDisk(): boolean {
-    return !this.isLeader && (this.monitor.dropsEntries || this.#parts.snapshots.tooLarge);
+    return !this.isLeader && (this.monitor.dropsEntries || this.#parts.snapshotReceiver.tooLarge);
   }
 
   status(): RaftStatus {
@@ -369,7 +367,9 @@ export class Replica {
     // `minVoters` becomes 0 when the bootstrap is complete.
     const { minVoters } = this.members.book;
     if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
-    return this.#admission.admit(commands, bytes, kind, () => this.#enqueue(commands, bytes, kind));
+    return this.#parts.admission.admit(commands, bytes, kind, () =>
+      this.#enqueue(commands, bytes, kind),
+    );
   }
 
   /** A linearizable read barrier: resolves when all earlier commits are applied here. */
@@ -462,7 +462,8 @@ export class Replica {
 
     await Promise.all([this.verifier.close(), this.#parts.groupCommit.close()]);
     await this.#options.transport.close();
-    await this.#parts.snapshots.close();
+    this.#parts.snapshotSender.close();
+    await this.#parts.snapshotReceiver.dropKeptStage();
     await this.storagePort.close();
   }
 

@@ -1,42 +1,31 @@
-import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { NO_SERVER } from '../../../raft/ids.js';
-import type { Raft } from '../../../raft/index.js';
 import { type Message, NO_ROUND } from '../../../raft/message.js';
-import type { Clock } from '../../shared/clock.js';
 import type { TransportEvents } from '../peers/transport.js';
+import type { PartsContext } from './context.js';
 import type { Failover } from './leader/failover.js';
 import type { HeartbeatDelay } from './leader/heartbeat-delay.js';
 import type { LeaderRole } from './leader/role.js';
 import type { MachineMonitor } from './machine-monitor.js';
-import type { Snapshots } from './snapshots/snapshots.js';
+import type { SnapshotReceiver } from './snapshots/receiver.js';
 import type { Ticker } from './ticker.js';
 import type { Verifier } from './verifier.js';
 
 interface Receivers {
-  readonly clock: Clock;
   readonly ticker: Ticker;
   readonly heartbeatDelay: HeartbeatDelay;
   readonly failover: Failover;
   readonly monitor: MachineMonitor;
   readonly role: LeaderRole;
-  readonly snapshots: Snapshots;
+  readonly snapshotReceiver: SnapshotReceiver;
   readonly verifier: Verifier;
-}
-
-/** These functions are described in `PartsHost` (wiring.ts). */
-interface Host {
-  readonly core: () => Raft;
-  readonly isAlive: () => boolean;
-  readonly isRunning: () => boolean;
-  readonly step: (event: RaftEvent) => StepResult;
 }
 
 /**
  * Passes whatever arrives from the other managers to the Raft core, or to a part of the replica.
  */
 export function createTransportEvents(
-  { core, isAlive, isRunning, step }: Host,
-  { clock, ticker, heartbeatDelay, failover, monitor, role, snapshots, verifier }: Receivers,
+  { core, isAlive, isRunning, step, clock }: PartsContext,
+  { ticker, heartbeatDelay, failover, monitor, role, snapshotReceiver, verifier }: Receivers,
 ): TransportEvents {
   // While a long message from the leader is arriving, a follower waits longer for its leader. For
   // just as long, the follower must not help to elect another manager, whose own packets from the
@@ -84,6 +73,6 @@ export function createTransportEvents(
       monitor.machines.record(from, status, clock.nowMs());
       if (isAlive()) verifier.receive(from, status.verification?.digests ?? []);
     },
-    snapshot: (from, term, meta, chunks) => snapshots.receive(from, term, meta, chunks),
+    snapshot: (from, term, meta, chunks) => snapshotReceiver.receive(from, term, meta, chunks),
   };
 }

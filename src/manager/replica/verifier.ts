@@ -23,20 +23,16 @@
  * Source: CockroachDB's consistency checker. Reasons: docs/decisions/state.md#the-state-digest.
  */
 
-import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { Divergence } from '../../../storage/peer-book.js';
-import { type LocalSnapshot, type Storage, StorageError } from '../../../storage/storage.js';
+import { type LocalSnapshot, StorageError } from '../../../storage/storage.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Verification } from '../../protocol/schemas/managers.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
 import { REPORT_TTL_MS } from '../leadership/manager-reports.js';
 import { hasJoined, type ManagerEntry } from '../membership/address-book.js';
-import type { Members } from '../membership/known-managers.js';
 import type { DigestReport, StateDigest } from '../peers/transport.js';
-import type { ManagerConfig } from '../shared/config.js';
 import { judgeDigests, type Verdict } from './compare-digests.js';
+import type { PartsContext } from './context.js';
 import { computeDigest } from './digest.js';
 
 /** The digests of this many revisions are kept, because some managers reach a revision late. */
@@ -49,13 +45,7 @@ const MAX_WAITING_SCANS = 4;
 /** A manager reports this many of its own digests. */
 const MAX_REPORTED_DIGESTS = MAX_WAITING_SCANS;
 
-export interface VerifierHost {
-  readonly config: ManagerConfig;
-  readonly storage: Storage;
-  readonly members: Members;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  configuration(): Configuration;
+export interface VerifierHost extends PartsContext {
   /** The log position of the stored state. */
   durableIndex(): LogIndex;
   /** The last report of another manager, or null if it counts as down. */
@@ -286,13 +276,13 @@ export class Verifier {
 
   /** Compares the digests of the current members. `agreed` is the majority's digest, if any. */
   #judge(revision: number): Verdict & { readonly digests: ReadonlyMap<ServerId, StateDigest> } {
-    const { members, configuration } = this.#host;
+    const { members, voters } = this.#host;
     const digests = new Map(
       [...(this.#rounds.get(revision)?.digests ?? [])].filter(
         ([server]) => members.entry(server) !== null,
       ),
     );
-    return { digests, ...judgeDigests(digests, configuration().voters) };
+    return { digests, ...judgeDigests(digests, voters()) };
   }
 
   /** Acts on the digests of a revision: confirms this manager's state, or declares it diverged. */

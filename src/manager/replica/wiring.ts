@@ -1,25 +1,14 @@
-import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js';
-import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
-import type { Storage } from '../../../storage/storage.js';
 import { dirtyCount } from '../../cluster/state/dirty-set.js';
 import type { FinishedPreload } from '../../cluster/state/restore.js';
-import type { TextReader } from '../../cluster/state/tasks/inputs-on-disk.js';
-import type { Command, Outcome } from '../../model/command.js';
-import type { PayloadReader } from '../../model/tasks/payload.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
-import type { ManagerEntry } from '../membership/address-book.js';
-import type { Members } from '../membership/known-managers.js';
 import { WorkQueue } from '../overload/work-queue.js';
-import type { PeerTransport } from '../peers/transport.js';
 import { getClusterFlags } from '../shared/cluster-flags.js';
-import type { ManagerConfig } from '../shared/config.js';
 import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import { ApplyDelay } from './apply-delay.js';
+import { createCounters, type PartsContext, type PartsHost, type ReplicaPorts } from './context.js';
 import { EffectRunner } from './effect-runner.js';
 import { GroupCommit } from './group-commit.js';
 import { LeaderChanges } from './leader/changes.js';
@@ -33,10 +22,11 @@ import { MachineMonitor } from './machine-monitor.js';
 import { Proposals } from './proposals.js';
 import { Reads } from './reads.js';
 import { RepairLog } from './repair-log.js';
-import { createCounters } from './replica-stats.js';
-import { Snapshots } from './snapshots/snapshots.js';
+import type { SnapshotHost } from './snapshots/host.js';
+import { SnapshotReceiver } from './snapshots/receiver.js';
+import { SnapshotSender } from './snapshots/sender.js';
 import { StateMachine } from './state-machine.js';
-import { Ticker, type TickerHost } from './ticker.js';
+import { Ticker } from './ticker.js';
 import { createTransportEvents } from './transport-events.js';
 import { Verifier } from './verifier.js';
 import { Waiters } from './waiters.js';
@@ -49,17 +39,11 @@ export interface DivergenceStore {
   saveDivergence(divergence: Divergence): void;
 }
 
-export interface ReplicaOptions {
-  readonly config: ManagerConfig;
-  readonly storage: Storage;
+export interface ReplicaOptions extends ReplicaPorts {
   /** The finished tasks that were indexed while `storage` was opened. */
   readonly preload?: FinishedPreload;
   readonly onLoadProgress?: OnLoadProgress;
-  readonly transport: PeerTransport;
-  readonly members: Members;
-  readonly clock: Clock;
   readonly random: Random;
-  readonly logger: Logger;
   /** Called once after a failed write or a broken invariant. The process should exit. */
   readonly onFatal: (error: Error) => void;
   /** Overrides options of the Raft core that config does not set. */
@@ -68,36 +52,6 @@ export interface ReplicaOptions {
   readonly disk?: () => DiskSpace | null;
   /** Absent if a divergence need not survive a restart. */
   readonly divergenceStore?: DivergenceStore;
-}
-
-/**
- * What the parts may ask of their replica. A part must not call these functions while it is being
- * constructed.
- */
-export interface PartsHost extends TickerHost {
-  /** Throws before the start. */
-  readonly core: () => Raft;
-  /** Whether the replica takes part in Raft, which it still does while it is stopping. */
-  readonly isAlive: () => boolean;
-  /** False as soon as the replica is stopping. */
-  readonly isRunning: () => boolean;
-  readonly leader: () => ManagerEntry | null;
-  /** The last index that is synced and applied, or 0 while this manager is unfit for a quorum. */
-  readonly readyIndex: () => number;
-  readonly readPayload: PayloadReader;
-  readonly readTexts: TextReader;
-  /** Passes an event to the Raft core. */
-  readonly step: (event: RaftEvent) => StepResult;
-  /** Schedules an iteration of the replica's loop. */
-  readonly wake: () => void;
-  readonly sendOverdueHeartbeats: () => void;
-  /** Offers a received snapshot to the core. Returns whether the snapshot will be installed. */
-  readonly install: (message: InstallSnapshot) => boolean;
-  readonly proposeInternal: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
-  /** Stops taking part in the cluster, because this manager's state differs from the majority's. */
-  readonly leaveService: (divergence: Divergence) => void;
-  readonly writeFailed: (error: unknown) => void;
-  readonly fail: (error: unknown) => void;
 }
 
 export type Parts = Readonly<ReturnType<typeof createParts>>;
@@ -150,30 +104,20 @@ export function createCore(options: ReplicaOptions): Raft {
 export function createParts(options: ReplicaOptions, host: PartsHost) {
   const { config, storage, transport, members, clock, random, logger } = options;
   const { timing, limits } = config;
-  const { core, isAlive, isRunning, step, writeFailed, fail } = host;
+  const { core, isAlive, isRunning, step, writeFailed } = host;
   const voters = () => core().status().configuration.voters;
   const counters = createCounters();
+  const ports = { config, storage, transport, members, clock, logger };
+  const context: PartsContext = { ...ports, ...host, self: config.serverId, voters, counters };
   const electionTimeoutMs = timing.electionTicks * timing.tickMs;
 
   const monitor: MachineMonitor = new MachineMonitor({
-    self: config.serverId,
-    clock,
-    logger,
-    transport,
+    ...context,
     disk: options.disk ?? (() => null),
-    heapCapacityBytes: config.heapCapacityBytes,
     flags: getClusterFlags(config),
     storedFlags: (server) => machine.state.settings.managerFlags?.[server],
-    managers: () => members.managers,
-    voters,
-    readyIndex: host.readyIndex,
-    snapshotTooLarge: () => snapshots.tooLarge,
+    snapshotTooLarge: () => snapshotReceiver.tooLarge,
     verification: () => verifier.report,
-    broadcast: (status) => {
-      for (const { id } of members.managers) {
-        if (id !== config.serverId) transport.sendMachineStatus(id, status);
-      }
-    },
   });
   const work = new WorkQueue(clock, {
     serveConsensus: host.sendOverdueHeartbeats,
@@ -197,22 +141,15 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   members.versions.current = () => machine.state.version;
   const ticker = new Ticker(clock, timing.tickMs, host);
 
-  const leaderChanges = new LeaderChanges({
-    self: config.serverId,
-    tickDelays: ticker.delays,
-    clock,
-    logger,
-    members,
-    transport,
-  });
+  const leaderChanges = new LeaderChanges(context, ticker.delays);
   const failover = new Failover(clock, step);
   const heartbeatDelay = new HeartbeatDelay(timing);
 
   const transferTimeoutMs = 2 * electionTimeoutMs;
-  const transfer = new LeadershipTransfer(clock, logger, counters, transferTimeoutMs);
+  const transfer = new LeadershipTransfer(context, transferTimeoutMs);
   const groupCommit = new GroupCommit(storage, {
     takeState: () => machine.takeWrite(),
-    takeCompaction: () => machine.takeCompaction(snapshots.sending),
+    takeCompaction: () => machine.takeCompaction(snapshotSender.sending),
     writeStarted: () => leaderChanges.writes.start(),
     written: (seq, snapshot, state, compacted) => {
       leaderChanges.writes.end();
@@ -238,12 +175,10 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     () => core().isLeader || reads.isBusy || !waiters.isEmpty || !isRunning(),
   );
 
-  const snapshots: Snapshots = new Snapshots({
-    storage,
-    transport,
-    clock,
-    logger,
-    self: config.serverId,
+  const snapshotStats = { received: 0, receiveFailures: 0, resumed: 0, installed: 0 };
+  const snapshotHost: SnapshotHost = {
+    ...context,
+    stats: snapshotStats,
     getName: (server) => members.getName(server),
     status: () => ({
       alive: isAlive(),
@@ -254,35 +189,25 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     sent: (to, ok) => {
       step({ type: 'snapshotSent', to, ok });
     },
-    install: host.install,
     firstIndex: () => core().status().firstIndex,
     diskFailed: writeFailed,
     hasSpace: () => canStageSnapshot(monitor.disk()),
     isTooLargeFor: (to) => monitor.machines.getStatus(to, clock.nowMs())?.snapshotTooLarge === true,
-  });
+  };
+  const snapshotSender = new SnapshotSender(snapshotHost);
+  const snapshotReceiver = new SnapshotReceiver(snapshotHost);
 
   const membership = new Membership({
-    self: config.serverId,
-    clock,
-    logger,
-    members,
+    ...context,
     status: () => (isRunning() && core().isLeader ? core().status() : null),
     committedConfiguration: () => core().configurationAt(core().status().commit),
-    step,
     requestTick: () => ticker.wake(),
-    silentMs: (server) => transport.silentMs(server),
-    connectedMs: (server) => transport.connectedMs(server),
     hasDiverged: (server) => verifier.hasDiverged(server),
   });
 
   const verifier: Verifier = new Verifier(
     {
-      config,
-      storage,
-      members,
-      clock,
-      logger,
-      configuration: () => core().status().configuration,
+      ...context,
       durableIndex: () => machine.writer.durable.index,
       getReport: (server) =>
         monitor.machines.getStatus(server, clock.nowMs())?.verification ?? null,
@@ -303,39 +228,19 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   );
 
   const role: LeaderRole = new LeaderRole({
-    config,
-    clock,
-    logger,
-    storage,
-    transport,
-    members,
+    ...context,
     monitor,
-    counters,
     work,
     machine,
     proposals,
     transfer,
-    leader: host.leader,
-    readPayload: host.readPayload,
-    readTexts: host.readTexts,
-    voters,
-    propose: host.proposeInternal,
     verifier,
     leaderChanges,
-    raft: core,
-    isAlive,
-    step,
-    wake: host.wake,
-    fail,
     onLag: (lagMs) => heartbeatDelay.recordLag(lagMs, clock.nowMs()),
   });
 
   const effectRunner: EffectRunner = new EffectRunner({
-    storage,
-    transport,
-    members,
-    logger,
-    clock,
+    ...context,
     disk: monitor.disk,
     machine,
     applyDelay,
@@ -343,26 +248,20 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     heartbeatDelay,
     proposals,
     reads,
-    snapshots,
+    snapshotSender,
+    snapshotStats,
     waiters,
     verifier,
-    counters,
-    isAlive,
     role,
-    isRunning,
-    step,
-    wake: host.wake,
-    fail,
   });
 
-  const transportEvents = createTransportEvents(host, {
-    clock,
+  const transportEvents = createTransportEvents(context, {
     ticker,
     heartbeatDelay,
     failover,
     monitor,
     role,
-    snapshots,
+    snapshotReceiver,
     verifier,
   });
 
@@ -382,7 +281,9 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     proposals,
     reads,
     role,
-    snapshots,
+    snapshotReceiver,
+    snapshotSender,
+    snapshotStats,
     ticker,
     transportEvents,
     verifier,
@@ -399,14 +300,14 @@ export function isBusy({ machine, groupCommit, proposals, reads, membership }: P
 
 /** Counts since the process started; `leadership` counts since this leadership began. */
 export function collectStats(parts: Parts) {
-  const { counters, groupCommit, proposals, reads, snapshots, machine, waiters } = parts;
+  const { counters, groupCommit, proposals, reads, snapshotStats, machine, waiters } = parts;
   const { leadership } = parts.role;
   const dirty = dirtyCount(machine.state);
   return {
     ...counters,
     storage: { ...groupCommit.stats },
     proposals: { ...proposals.stats },
-    snapshots: { ...snapshots.stats },
+    snapshots: { ...snapshotStats },
     leadership: leadership === null ? null : { ...leadership.stats },
     pendingCommands: proposals.pendingCommands,
     pendingBytes: proposals.pendingBytes,

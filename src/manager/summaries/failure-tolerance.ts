@@ -36,7 +36,7 @@ export function getFailureTolerance(replica: Replica): FailureTolerance | null {
     // While the membership changes, Raft needs a majority of both the old and the new voters.
     count: Math.min(countSpare(voters), countSpare(outgoing ?? voters)),
     voterCount: voters.length,
-    unhealthy: voters.filter((id) => !isHealthy(id)).map((id) => host.nameOf(id)),
+    unhealthy: voters.filter((id) => !isHealthy(id)).map((id) => host.members.getName(id)),
   };
 }
 

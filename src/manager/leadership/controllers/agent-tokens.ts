@@ -7,7 +7,7 @@ export const agentTokenController = ({ host }: ControllerContext): Controller =>
   intervalMs: 1000,
   *reconcile({ access }) {
     for (const { id, manager } of access.tokens.values()) {
-      if (manager !== undefined && !host.hasManager(manager))
+      if (manager !== undefined && !host.members.hasName(manager))
         yield { commands: [{ type: 'removeToken', id }] };
     }
   },

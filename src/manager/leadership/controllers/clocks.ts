@@ -24,7 +24,7 @@ export function dateController({ host, time }: ControllerContext): Controller {
       skewedClocks = host.machines.clocks.findSkewed(voters, now.monotonic);
       for (const { server, skewMs } of skewedClocks) {
         if (alreadyLogged.has(server)) continue;
-        const manager = host.nameOf(server);
+        const manager = host.members.getName(server);
         host.logger.log('warn', describeSkew(manager, skewMs), {
           manager,
           skewMs: Math.round(skewMs),

@@ -1,16 +1,15 @@
 import type { ServerId, Term } from '../../../../raft/ids.js';
-import type { Storage } from '../../../../storage/storage.js';
 import type { VersionReport } from '../../../cluster/commands/cluster-version.js';
-import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import type { ClusterEvent, ClusterState, RecordLookup } from '../../../cluster/state/state.js';
 import type { TextReader } from '../../../cluster/state/tasks/inputs-on-disk.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { NodeUsage } from '../../../model/nodes/usage.js';
 import type { PayloadReader } from '../../../model/tasks/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import type { Versions } from '../../../model/versions.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
+import type { Members } from '../../membership/known-managers.js';
 import type { HandoffState } from '../../peers/transport.js';
 import type { ManagerFlags } from '../../shared/cluster-flags.js';
 import type { ManagerConfig } from '../../shared/config.js';
@@ -105,7 +104,8 @@ export interface LeadershipHost {
   readonly config: ManagerConfig;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly storage: Storage;
+  readonly members: Members;
+  readonly lookup: RecordLookup;
   readonly state: ClusterState;
   /** The recent activity of each queue. */
   readonly recorder: QueueRecorder;
@@ -125,17 +125,11 @@ export interface LeadershipHost {
   /** Each manager's command-line flags that matter to the whole cluster, such as retention. */
   flags(): readonly ManagerFlags[];
   voters(): readonly ServerId[];
-  nameOf(server: ServerId): string;
-  /** Whether the committed address book has a manager with this name. */
-  hasManager(name: string): boolean;
-  /** The value of `${cluster.managers}`. */
-  formatManagers(): string;
   /** Hands leadership over, if another manager can lead. */
   stepDown(reason: 'clockWrong' | 'diskFull'): void;
   /** Stops this manager because of an error. */
   fail(error: unknown): void;
-  /** The cluster versions that this build knows, and those that each manager knows. */
-  readonly versions: Versions;
+  /** The cluster versions that each manager knows. */
   versionsKnown(): readonly VersionReport[];
   /** Sends a handoff state to all other managers, outside of the log. */
   sendHandoff(handoff: HandoffState): void;

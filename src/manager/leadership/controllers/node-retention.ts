@@ -1,6 +1,5 @@
 import { isLeftByInstance } from '../../../cluster/queries/services/instance-nodes.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import type { RecordLookup } from '../../../cluster/state/tasks/finished.js';
 import { downtimeSince } from '../../../model/dates.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Controller, ControllerContext } from './controller.js';
@@ -14,7 +13,6 @@ const SCAN_INTERVAL_MS = 5000;
  * behind. PERF: one scan per SCAN_INTERVAL_MS, spread over ticks.
  */
 export function nodeRetentionController({ host, liveness }: ControllerContext): Controller {
-  const lookup: RecordLookup = (key) => host.storage.getState(key);
   let nextAt: MonotonicTime = 0;
   let cursor: Iterator<NodeEntry> | null = null;
 
@@ -53,7 +51,7 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
         const lostAt = node.updatedAt + downtimeSince(clockSegments, node.updatedAt);
         const isLostTooLong = lostAt + host.config.limits.lostNodeRetentionMs <= now.cluster;
         if (isLostTooLong && !hasReplica(services, node)) expired.push(node);
-        else if (isLeftByInstance(state, node, lookup)) leftBehind.push(node);
+        else if (isLeftByInstance(state, node, host.lookup)) leftBehind.push(node);
       }
       if (expired.length + leftBehind.length === 0) return;
 

@@ -20,11 +20,7 @@ import {
   selectPurge,
 } from '../../../cluster/queries/tasks/retention.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import {
-  type OutcomeCounts,
-  type RecordLookup,
-  sumOutcomes,
-} from '../../../cluster/state/tasks/finished.js';
+import { type OutcomeCounts, sumOutcomes } from '../../../cluster/state/tasks/finished.js';
 import type { SlotGroup } from '../../../cluster/state/tasks/pack-header.js';
 import { toSchedulingQueue } from '../../../model/queue.js';
 import { DEFAULT_SETTINGS } from '../../../model/settings.js';
@@ -47,7 +43,6 @@ export const taskRetentionController = (context: ControllerContext): Controller 
 
 class TaskRetention implements Controller {
   readonly #context: ControllerContext;
-  readonly #lookup: RecordLookup;
   #nextPassAt: MonotonicTime = 0;
   /** The number of the finished task at which the pass continues. */
   #nextSeq = FIRST_SEQ;
@@ -59,7 +54,6 @@ class TaskRetention implements Controller {
 
   constructor(context: ControllerContext) {
     this.#context = context;
-    this.#lookup = (key) => context.host.storage.getState(key);
   }
 
   idleMs(): number {
@@ -84,7 +78,7 @@ class TaskRetention implements Controller {
     // `next` is where the pass continues, or null at its end.
     const { upTo, seqs, slots, next } = selectPurge(
       state,
-      this.#lookup,
+      this.#context.host.lookup,
       this.#nextSeq,
       isDue,
       countAndAccept,

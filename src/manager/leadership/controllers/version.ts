@@ -17,7 +17,7 @@ export const versionController = ({ host }: ControllerContext): Controller => ({
     const command = nextVersionCommand(
       version,
       host.versionsKnown(),
-      host.versions,
+      host.members.versions.own,
       now.cluster,
       host.config.timing.upgradeAfterMs,
     );

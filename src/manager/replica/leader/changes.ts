@@ -2,10 +2,7 @@ import type { RaftEvent } from '../../../../raft/event.js';
 import { NO_SERVER, type ServerId } from '../../../../raft/ids.js';
 import type { Raft } from '../../../../raft/raft.js';
 import type { MonotonicTime } from '../../../model/time.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { Members } from '../../membership/known-managers.js';
-import type { PeerTransport } from '../../peers/transport.js';
+import type { PartsContext } from '../context.js';
 import { RecentDurations } from '../recent-durations.js';
 
 /**
@@ -43,16 +40,6 @@ export type StepDownReason = (typeof STEP_DOWN_REASONS)[number];
 const zeros = <Name extends string>(names: readonly Name[]): Record<Name, number> =>
   Object.fromEntries(names.map((name) => [name, 0])) as Record<Name, number>;
 
-export interface LeaderChangesOptions {
-  readonly self: ServerId;
-  /** How late the ticks were. */
-  readonly tickDelays: RecentDurations;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly members: Members;
-  readonly transport: PeerTransport;
-}
-
 /** Logs and counts why this manager campaigns, wins and steps down. It decides nothing. */
 export class LeaderChanges {
   /**
@@ -71,7 +58,9 @@ export class LeaderChanges {
   campaignReason: CampaignReason = 'startup';
   /** The durations of synced writes. */
   readonly writes: RecentDurations;
-  readonly #options: LeaderChangesOptions;
+  readonly #context: PartsContext;
+  /** How late the ticks were. */
+  readonly #tickDelays: RecentDurations;
   /** The leader after the previous event, or NO_SERVER if none was known then. */
   #leader: ServerId = NO_SERVER;
   /** Like `#leader`, but keeps its value while no leader is known. */
@@ -83,9 +72,10 @@ export class LeaderChanges {
   /** When the last message of each manager arrived. */
   readonly #heardAt = new Map<ServerId, MonotonicTime>();
 
-  constructor(options: LeaderChangesOptions) {
-    this.#options = options;
-    this.writes = new RecentDurations(options.clock);
+  constructor(context: PartsContext, tickDelays: RecentDurations) {
+    this.#context = context;
+    this.#tickDelays = tickDelays;
+    this.writes = new RecentDurations(context.clock);
   }
 
   /** Called before a `transferLeadership` event. A transfer in progress keeps its reason. */
@@ -95,7 +85,7 @@ export class LeaderChanges {
 
   /** Called after the core has handled the event. */
   observe(raft: Raft, event: RaftEvent): void {
-    const { clock, members } = this.#options;
+    const { clock, members } = this.#context;
     // The order matters: a step-down is explained by `#isHandingOver` as it was before the event.
     this.#observeLeader(raft, event);
     this.#observeHandover(raft, event);
@@ -104,7 +94,7 @@ export class LeaderChanges {
   }
 
   #observeLeader(raft: Raft, event: RaftEvent): void {
-    const { self } = this.#options;
+    const { self } = this.#context;
     const { leader } = raft;
     if (leader === this.#leader) {
       if (raft.isCampaigning) this.#recordCampaignOnce(raft);
@@ -140,7 +130,7 @@ export class LeaderChanges {
    * `observe` would not notice it.
    */
   leave(raft: Raft, reason: StepDownReason): void {
-    if (this.#leader === this.#options.self) this.#recordStepDown(raft, reason, null);
+    if (this.#leader === this.#context.self) this.#recordStepDown(raft, reason, null);
     this.#leader = NO_SERVER;
   }
 
@@ -158,13 +148,13 @@ export class LeaderChanges {
     if (event.type === 'down') return 'connectionRefused';
     if (event.type === 'message')
       return event.message.type === 'timeoutNow' ? 'transfer' : 'higherTerm';
-    const isDisconnected = this.#options.transport.silentMs(this.#leader) > 0;
+    const isDisconnected = this.#context.transport.silentMs(this.#leader) > 0;
     return isDisconnected ? 'connectionLost' : 'electionTimeout';
   }
 
   #recordCampaignOnce({ term }: Raft): void {
     if (this.#hasCampaigned) return;
-    const { logger, members } = this.#options;
+    const { logger, members } = this.#context;
     const reason = this.campaignReason;
     this.#hasCampaigned = true;
     this.counts.campaigns[reason] += 1;
@@ -180,7 +170,7 @@ export class LeaderChanges {
   }
 
   #recordStepDown({ term }: Raft, reason: StepDownReason, event: RaftEvent | null): void {
-    const { logger, members, self } = this.#options;
+    const { logger, members, self } = this.#context;
     this.campaignReason = 'steppedDown';
     this.counts.stepDowns[reason] += 1;
 
@@ -198,13 +188,13 @@ export class LeaderChanges {
   /** Returns null if no message of the server has arrived. */
   #getSilentMs(server: ServerId): number | null {
     const heardAt = this.#heardAt.get(server);
-    return heardAt === undefined ? null : Math.round(this.#options.clock.nowMs() - heardAt);
+    return heardAt === undefined ? null : Math.round(this.#context.clock.nowMs() - heardAt);
   }
 
   /** The longest recent delays on this machine, which may explain a change of leader. */
   #getStalls(): { eventLoopDelayMs: number; diskWriteMs: number } {
     return {
-      eventLoopDelayMs: Math.round(this.#options.tickDelays.longestMs),
+      eventLoopDelayMs: Math.round(this.#tickDelays.longestMs),
       diskWriteMs: Math.round(this.writes.longestMs),
     };
   }

@@ -1,13 +1,9 @@
 import type { Configuration } from '../../../../raft/entry.js';
-import type { RaftEvent, StepResult } from '../../../../raft/event.js';
 import type { LogIndex, ServerId } from '../../../../raft/ids.js';
 import type { RaftStatus } from '../../../../raft/index.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
 import type { ManagerEntry } from '../../membership/address-book.js';
-import type { Members } from '../../membership/known-managers.js';
 import { reconcile } from '../../membership/reconcile.js';
 import {
   type MemberChangeRequest,
@@ -15,24 +11,19 @@ import {
   move,
   type PeerHealth,
 } from '../../membership/requests.js';
+import type { PeerTransport } from '../../peers/transport.js';
 import { LimitedLog } from '../../shared/log-limit.js';
+import type { PartsContext } from '../context.js';
 import { ReplicationLag } from './follower-lag.js';
 
-export interface MembershipHost {
-  readonly self: ServerId;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly members: Members;
+export interface MembershipHost
+  extends Pick<PartsContext, 'self' | 'clock' | 'logger' | 'members' | 'step'> {
+  readonly transport: Pick<PeerTransport, 'silentMs' | 'connectedMs'>;
   /** Null while this manager does not lead. */
   status(): RaftStatus | null;
   /** The newest configuration that this manager knows to be committed. */
   committedConfiguration(): Configuration | null;
-  step(event: RaftEvent): StepResult;
   requestTick(): void;
-  /** For how long the server has been disconnected, or 0 while it is connected. */
-  silentMs(server: ServerId): number;
-  /** For how long the server has been connected, or 0 while it is disconnected. */
-  connectedMs(server: ServerId): number;
   /** A manager that has diverged is still connected, but takes no part in Raft. */
   hasDiverged(server: ServerId): boolean;
 }
@@ -108,13 +99,13 @@ export class Membership {
   }
 
   get health(): PeerHealth {
-    const { self, clock } = this.#host;
+    const { self, clock, transport } = this.#host;
     const silentMs = (server: ServerId): number =>
-      server === self ? 0 : this.#host.silentMs(server);
+      server === self ? 0 : transport.silentMs(server);
     return {
       silentMs,
       connectedMs: (server) =>
-        server === self ? clock.nowMs() - this.#startedAt : this.#host.connectedMs(server),
+        server === self ? clock.nowMs() - this.#startedAt : transport.connectedMs(server),
       isReachable: (server) => silentMs(server) === 0 && !this.#host.hasDiverged(server),
     };
   }

@@ -1,65 +1,37 @@
-import type { RaftEvent, StepResult } from '../../../../raft/event.js';
 import { NO_SERVER, type ServerId, type Term } from '../../../../raft/ids.js';
 import type { Raft } from '../../../../raft/index.js';
-import type { Storage } from '../../../../storage/storage.js';
 import { chooseFirstVersion, raiseVersion } from '../../../cluster/commands/cluster-version.js';
 import { encodeBatch } from '../../../cluster/commands/command-batch.js';
-import type { TextReader } from '../../../cluster/state/tasks/inputs-on-disk.js';
-import type { Command, CommandBatch, Outcome } from '../../../model/command.js';
-import { formatManagers } from '../../../model/services/managers-variable.js';
-import type { PayloadReader } from '../../../model/tasks/payload.js';
+import type { CommandBatch } from '../../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import { isVersionUnset, OLDEST_VERSION } from '../../../model/versions.js';
 import type { WorkerHeartbeat } from '../../../protocol/worker-messages.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
 import type { LeadershipHost } from '../../leadership/controllers/controller.js';
 import { LeaderCounts } from '../../leadership/leader-counts.js';
 import { Leadership } from '../../leadership/leadership.js';
 import { HandoffCache } from '../../leadership/state-for-next-leader.js';
-import type { ManagerEntry } from '../../membership/address-book.js';
-import type { Members } from '../../membership/known-managers.js';
 import type { ManagerVersion } from '../../membership/versions.js';
 import type { WorkQueue } from '../../overload/work-queue.js';
-import type { HandoffState, PeerTransport } from '../../peers/transport.js';
-import type { ManagerConfig } from '../../shared/config.js';
+import type { HandoffState } from '../../peers/transport.js';
 import { isAtLeast } from '../../shared/disk-space.js';
+import type { PartsContext } from '../context.js';
 import { noLeaderError } from '../errors.js';
 import type { MachineMonitor } from '../machine-monitor.js';
 import type { AppendResult, Proposals } from '../proposals.js';
-import type { ReplicaCounters } from '../replica-stats.js';
 import type { StateMachine } from '../state-machine.js';
 import type { Ticks } from '../ticker.js';
 import type { Verifier } from '../verifier.js';
 import type { HandoverReason, LeaderChanges } from './changes.js';
 import type { LeadershipTransfer } from './transfer.js';
 
-export interface LeaderRoleOptions {
-  readonly config: ManagerConfig;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly storage: Storage;
-  readonly transport: PeerTransport;
-  readonly members: Members;
+export interface LeaderRoleOptions extends PartsContext {
   readonly monitor: MachineMonitor;
   readonly work: WorkQueue;
-  readonly counters: ReplicaCounters;
   readonly machine: StateMachine;
   readonly proposals: Proposals;
   readonly transfer: LeadershipTransfer;
-  readonly leader: () => ManagerEntry | null;
-  readonly readPayload: PayloadReader;
-  readonly readTexts: TextReader;
-  readonly voters: () => readonly ServerId[];
-  /** Proposes the leader's own commands, which are exempt from the limits on pending commands. */
-  readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
   readonly verifier: Verifier;
   readonly leaderChanges: LeaderChanges;
-  readonly raft: () => Raft;
-  readonly isAlive: () => boolean;
-  readonly step: (event: RaftEvent) => StepResult;
-  readonly wake: () => void;
-  readonly fail: (error: unknown) => void;
   /** Called with the lag that the leader reports, on the leader too. */
   readonly onLag: (lagMs: number) => void;
 }
@@ -96,7 +68,7 @@ export class LeaderRole {
 
   constructor(options: LeaderRoleOptions) {
     this.#options = options;
-    const { config, clock, logger, storage, members, monitor, voters } = options;
+    const { config, clock, logger, members, monitor, voters } = options;
     const heaps = () =>
       members.managers.map(({ id, name }) => ({
         name,
@@ -107,7 +79,8 @@ export class LeaderRole {
       config,
       clock,
       logger,
-      storage,
+      members,
+      lookup: options.machine.finished,
       get state() {
         return options.machine.state;
       },
@@ -118,18 +91,14 @@ export class LeaderRole {
       readTexts: options.readTexts,
       workerDelayMs: () => options.work.delayMs('worker'),
       tickLateMs: () => this.#tickLateMs,
-      proposeInternal: options.propose,
+      proposeInternal: options.proposeInternal,
       sendHandoff: (handoff) => this.#broadcastHandoff(handoff),
       machines: monitor.machines,
       heaps,
       flags: () => monitor.listFlags(),
       voters,
-      hasManager: (name) => members.hasName(name),
-      formatManagers: () => formatManagers(members.managers),
-      nameOf: (server) => members.getName(server),
       stepDown: (reason) => this.#stepDown(reason),
       fail: options.fail,
-      versions: members.versions.own,
       versionsKnown: () => this.versionsKnown,
       counts: this.counts,
     };
@@ -295,19 +264,19 @@ export class LeaderRole {
 
   /** Proposes the periodic `verify` command, at which the managers compare their states. */
   verifyIfDue(nowMs: MonotonicTime): void {
-    const { monitor, verifier, propose } = this.#options;
+    const { monitor, verifier, proposeInternal } = this.#options;
     // Skip the verification while disk space is short, because the snapshot that is being hashed
     // keeps deleted records on disk.
     if (this.leadership === null || isAtLeast(monitor.diskLevel, 'short')) return;
     if (verifier.takeDue(nowMs))
-      propose([{ type: 'verify' }], VERIFY_COMMAND_BYTES).catch(() => undefined);
+      proposeInternal([{ type: 'verify' }], VERIFY_COMMAND_BYTES).catch(() => undefined);
   }
 
   /** Transfers leadership to `to` or the best successor. Resolves with whether it moved. */
   async handOver(reason: HandoverReason, to: ServerId = NO_SERVER): Promise<boolean> {
-    const { leaderChanges, transfer, raft, step, isAlive, wake } = this.#options;
+    const { leaderChanges, transfer, wake } = this.#options;
     leaderChanges.expectHandover(reason);
-    const done = await transfer.run({ raft: raft(), step, alive: isAlive }, to);
+    const done = await transfer.run(to);
     wake();
     return done;
   }

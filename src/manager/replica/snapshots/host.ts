@@ -1,17 +1,16 @@
-/** What the sender and the receiver of snapshots share (snapshots.ts). */
+/**
+ * If a follower needs entries that the leader has already compacted, the leader sends a snapshot of
+ * its whole state instead. Any manager may have to take either side. This is what both share.
+ */
+
 import type { LogIndex, ServerId, Term } from '../../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../../raft/message.js';
-import type { Storage, StorageError } from '../../../../storage/storage.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { PeerTransport } from '../../peers/transport.js';
+import type { StorageError } from '../../../../storage/storage.js';
+import type { PartsContext } from '../context.js';
 
-export interface SnapshotHost {
-  readonly storage: Storage;
-  readonly transport: PeerTransport;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly self: ServerId;
+export interface SnapshotHost
+  extends Pick<PartsContext, 'storage' | 'transport' | 'clock' | 'logger' | 'self'> {
+  readonly stats: SnapshotStats;
   getName(server: ServerId): string;
   /** `alive`: the replica has not stopped. `installing`: a snapshot is replacing the state. */
   status(): {
@@ -35,7 +34,6 @@ export interface SnapshotHost {
 }
 
 export type SnapshotStats = {
-  sent: number;
   received: number;
   receiveFailures: number;
   /** Streams that continued where an earlier one broke. */

@@ -9,7 +9,7 @@ import type { InstallSnapshot } from '../../../../raft/message.js';
 import { type SnapshotStage, StorageError } from '../../../../storage/storage.js';
 import type { Timer } from '../../../shared/clock.js';
 import type { IncomingChunks } from '../../peers/transport.js';
-import { AbandonedStreamError, type SnapshotHost, type SnapshotStats } from './host.js';
+import { AbandonedStreamError, type SnapshotHost } from './host.js';
 
 /** How long the receiver keeps what it has staged of a broken stream. */
 const STAGE_TTL_MS = 60_000;
@@ -32,16 +32,14 @@ interface ResumableStage extends Incoming {
 
 export class SnapshotReceiver {
   readonly #host: SnapshotHost;
-  readonly #stats: SnapshotStats;
   #isReceiving = false;
   /** What was staged of the last stream, if its connection broke. */
   #keptStage: ResumableStage | null = null;
   /** The commit index and the time when a snapshot last failed to fit on the disk. */
   #noSpace: { readonly commit: LogIndex; readonly at: number } | null = null;
 
-  constructor(host: SnapshotHost, stats: SnapshotStats) {
+  constructor(host: SnapshotHost) {
     this.#host = host;
-    this.#stats = stats;
   }
 
   /** Whether a snapshot did not fit on the disk, and this manager has not advanced since. */
@@ -94,12 +92,12 @@ export class SnapshotReceiver {
       await incoming.stage.finish();
       if (!host.status().alive) return false;
 
-      this.#stats.received += 1;
+      host.stats.received += 1;
       const isInstalling = host.install(message);
       if (isInstalling) incoming = null;
       return isInstalling;
     } catch (error) {
-      this.#stats.receiveFailures += 1;
+      host.stats.receiveFailures += 1;
       host.logger.log('warn', 'a snapshot from the leader could not be installed', {
         from: host.getName(from),
         index: meta.index,
@@ -148,7 +146,7 @@ export class SnapshotReceiver {
     if (kept !== null && Buffer.compare(kept.firstChunk, firstChunk) === 0) {
       kept.timer.cancel();
       this.#keptStage = null;
-      this.#stats.resumed += 1;
+      this.#host.stats.resumed += 1;
       chunks.resumeAt(kept.stage.next);
       return kept.stage;
     }

@@ -5,7 +5,7 @@
 import type { ServerId, Term } from '../../../../raft/ids.js';
 import { type SnapshotReader, StorageError } from '../../../../storage/storage.js';
 import type { Timer } from '../../../shared/clock.js';
-import { AbandonedStreamError, type SnapshotHost, type SnapshotStats } from './host.js';
+import { AbandonedStreamError, type SnapshotHost } from './host.js';
 
 /**
  * How long the sender keeps a snapshot open, so that a broken stream can resume. An open snapshot
@@ -31,14 +31,13 @@ interface Outgoing {
   timer: Timer | null;
 }
 
+/** Sends at most one snapshot to each peer at a time. */
 export class SnapshotSender {
   readonly #host: SnapshotHost;
-  readonly #stats: SnapshotStats;
   readonly #outgoing = new Map<ServerId, Outgoing>();
 
-  constructor(host: SnapshotHost, stats: SnapshotStats) {
+  constructor(host: SnapshotHost) {
     this.#host = host;
-    this.#stats = stats;
   }
 
   /** Whether a snapshot is being sent or may be resumed, so that the log after it is needed. */
@@ -134,7 +133,6 @@ export class SnapshotSender {
     }
 
     if (ok) {
-      this.#stats.sent += 1;
       this.#releaseTimerAndReader(peer);
       this.#outgoing.delete(to);
     } else {

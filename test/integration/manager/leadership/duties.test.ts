@@ -11,7 +11,6 @@ import { Machines } from '../../../../src/manager/leadership/manager-reports.js'
 import { HandoffCache } from '../../../../src/manager/leadership/state-for-next-leader.js';
 import { QueueRecorder } from '../../../../src/manager/shared/queues/recorder.js';
 import type { Command } from '../../../../src/model/command.js';
-import { VERSIONS } from '../../../../src/model/versions.js';
 import t from '../../../support/exact-tap.js';
 import {
   running,
@@ -84,7 +83,8 @@ t.test(
         config: leader.config,
         clock,
         logger: { log: () => {}, child: () => ({}) as never },
-        storage: leader.replica.storagePort,
+        members: leader.replica.members,
+        lookup: leader.replica.finished,
         readPayload: leader.replica.readPayload,
         readTexts: leader.replica.readTexts,
         state,
@@ -99,12 +99,8 @@ t.test(
         flags: () => [],
         heaps: () => [],
         voters: () => [],
-        hasManager: () => true,
-        formatManagers: () => '',
-        nameOf: () => '',
         stepDown: () => {},
         fail: (error) => t.error(error),
-        versions: VERSIONS,
         versionsKnown: () => [],
         counts: new LeaderCounts(),
         recorder: new QueueRecorder(),

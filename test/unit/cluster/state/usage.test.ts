@@ -173,7 +173,7 @@ t.test(
     const cluster = new Cluster();
     const host = {
       flags: () => [],
-      storage: { getState: cluster.leader.finished },
+      lookup: cluster.leader.finished,
       config: { limits: { maxFinishedTasks: 100, taskRetentionMs: 1e9, retryWindowMs: 0 } },
     };
     const due = () => [

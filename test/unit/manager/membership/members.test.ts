@@ -479,8 +479,7 @@ t.test('the leader logs once that it refuses the new address of a manager', asyn
       throw new Error('nothing may be proposed');
     },
     requestTick: () => {},
-    silentMs: () => 0,
-    connectedMs: () => 1000,
+    transport: { silentMs: () => 0, connectedMs: () => 1000 },
     hasDiverged: () => false,
   });
 

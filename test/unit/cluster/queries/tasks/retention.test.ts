@@ -48,7 +48,7 @@ function run(cluster: Cluster, ids: string[], request: Partial<SpecRequest> = {}
 function sweep(cluster: Cluster, limits: Partial<Limits> = {}): void {
   const host = {
     flags: () => [],
-    storage: { getState: cluster.restarted.finished },
+    lookup: cluster.restarted.finished,
     config: { limits: { ...DEFAULT_LIMITS, ...limits } },
   };
   const controller = taskRetentionController({ host } as never);

@@ -19,7 +19,9 @@ import type { InstallSnapshot } from '../../../../../raft/message.js';
 import { DEFAULT_PEER_LIMITS } from '../../../../../src/manager/peers/peer-context.js';
 import { createTcpTransport } from '../../../../../src/manager/peers/peers.js';
 import type { IncomingChunks, PeerTransport } from '../../../../../src/manager/peers/transport.js';
-import { Snapshots } from '../../../../../src/manager/replica/snapshots/snapshots.js';
+import type { SnapshotHost } from '../../../../../src/manager/replica/snapshots/host.js';
+import { SnapshotReceiver } from '../../../../../src/manager/replica/snapshots/receiver.js';
+import { SnapshotSender } from '../../../../../src/manager/replica/snapshots/sender.js';
 import type { Logger } from '../../../../../src/shared/logger.js';
 import { openLevelStorage } from '../../../../../storage/level-storage.js';
 import { type SnapshotReader, type Storage, StorageError } from '../../../../../storage/storage.js';
@@ -47,12 +49,15 @@ class Side {
   readonly failed: StorageError[] = [];
   term: Term = term(4);
   commit = 0;
-  readonly snapshots: Snapshots;
+  readonly stats = { received: 0, receiveFailures: 0, resumed: 0, installed: 0 };
+  readonly sender: SnapshotSender;
+  readonly receiver: SnapshotReceiver;
   readonly storage: Storage;
 
   constructor(id: number, storage: Storage, transport: PeerTransport) {
     this.storage = storage;
-    this.snapshots = new Snapshots({
+    const host: SnapshotHost = {
+      stats: this.stats,
       hasSpace: () => true,
       isTooLargeFor: () => false,
       storage,
@@ -78,7 +83,9 @@ class Side {
       diskFailed: (error) => {
         this.failed.push(error);
       },
-    });
+    };
+    this.sender = new SnapshotSender(host);
+    this.receiver = new SnapshotReceiver(host);
   }
 }
 
@@ -130,7 +137,7 @@ class Link implements PeerTransport {
         next = number;
       },
     };
-    return (this.to as Side).snapshots.receive(serverId(1), inTerm, reader.meta, incoming);
+    return (this.to as Side).receiver.receive(serverId(1), inTerm, reader.meta, incoming);
   }
 }
 
@@ -186,7 +193,7 @@ t.test(
     let stream = 0;
     for (const breakAfter of [3, 2, 1, Number.POSITIVE_INFINITY]) {
       link.breakAfter = breakAfter;
-      from.snapshots.send(serverId(2), from.term);
+      from.sender.send(serverId(2), from.term);
       // Later writes do not change the snapshot.
       await from.storage.write(
         batch({ state: [put('t/0000', `later ${stream}`)], applied: meta(41 + stream, 4) }),
@@ -205,12 +212,12 @@ t.test(
       [[0, 1, 2], [0, 3], [0], [0, ...Array.from({ length: last - 3 }, (_, index) => index + 4)]],
       'each stream sends the first chunk, and then the missing ones',
     );
-    t.match(to.snapshots.stats, { resumed: 3, received: 1, receiveFailures: 3 });
+    t.match(to.stats, { resumed: 3, received: 1, receiveFailures: 3 });
     t.same(to.installed, [meta(40, 4)]);
 
     await to.storage.write(batch({ hardState: hard(4, 0, 40), snapshot: meta(40, 4) }));
     t.same(await state(to.storage), content);
-    t.equal(from.snapshots.sending, false, 'the snapshot is released');
+    t.equal(from.sender.sending, false, 'the snapshot is released');
   },
 );
 
@@ -220,21 +227,21 @@ t.test('a transfer starts over after a timeout, a new leader or a damaged chunk'
   const sendSnapshot = async (breakAfter: number): Promise<number[]> => {
     link.breakAfter = breakAfter;
     from.clock.jump(10_000);
-    from.snapshots.send(serverId(2), from.term);
+    from.sender.send(serverId(2), from.term);
     from.clock.jump(10_000);
     await untilStreamsEnded(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
     return link.streams.at(-1) as number[];
   };
 
   t.same(await sendSnapshot(3), [0, 1, 2]);
-  t.ok(from.snapshots.sending, 'the snapshot is kept for a retry');
+  t.ok(from.sender.sending, 'the snapshot is kept for a retry');
 
   // The sender keeps its snapshot for 30 s, and the receiver keeps the chunks for 60 s.
   from.clock.jump(31_000);
-  t.notOk(from.snapshots.sending, 'but not for long');
+  t.notOk(from.sender.sending, 'but not for long');
   await from.storage.write(batch({ state: [put('t/0000', 'later')], applied: meta(41, 4) }));
   t.same(await sendSnapshot(2), [0, 1], 'a new snapshot is sent from the start');
-  t.equal(to.snapshots.stats.resumed, 0);
+  t.equal(to.stats.resumed, 0);
 
   to.clock.jump(61_000);
   t.same(await sendSnapshot(3), [0, 1, 2], 'the receiver discarded its staged chunks');
@@ -248,7 +255,7 @@ t.test('a transfer starts over after a timeout, a new leader or a damaged chunk'
   };
   await sendSnapshot(Number.POSITIVE_INFINITY);
   link.change = (chunk) => chunk;
-  t.equal(to.snapshots.stats.resumed, 1);
+  t.equal(to.stats.resumed, 1);
   t.same(await sendSnapshot(3), [0, 1, 2], 'a stream does not resume after a damaged chunk');
 
   from.term = term(5);
@@ -277,8 +284,8 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
   for (let count = 1; count <= 9; count += 1) {
     // The second request of each round must not start another stream.
     const startedAt = from.clock.nowMs();
-    from.snapshots.send(serverId(2), from.term);
-    from.snapshots.send(serverId(2), from.term);
+    from.sender.send(serverId(2), from.term);
+    from.sender.send(serverId(2), from.term);
     while (from.sent.length < count) {
       await new Promise((done) => setTimeout(done, 1));
       // Opening the first snapshot takes real disk time, so the clock advances only during
@@ -295,9 +302,9 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
   }
 
   // Closing must also work while a send is under way.
-  from.snapshots.send(serverId(2), term(9));
+  from.sender.send(serverId(2), term(9));
   from.term = term(9);
-  await from.snapshots.close();
+  from.sender.close();
 });
 
 t.test('an unreadable state stops the manager with storageDamaged', async (t) => {
@@ -316,7 +323,7 @@ t.test('an unreadable state stops the manager with storageDamaged', async (t) =>
   });
   const side = new Side(1, broken, link);
 
-  side.snapshots.send(serverId(2), side.term);
+  side.sender.send(serverId(2), side.term);
   await untilStreamsEnded(side, 1);
   t.match(side.failed, [{ code: 'storageDamaged' }]);
 });

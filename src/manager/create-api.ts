@@ -5,7 +5,7 @@ import type { MetricsPage } from '../metrics/page.js';
 import { readLastWriteAlert } from './alerts/damaged-write.js';
 import type { AlertSources } from './alerts/sources.js';
 import { Authorizer } from './api/access/authorizer.js';
-import type { ApiHandlers } from './api/api.js';
+import type { CallContext } from './api/api.js';
 import { createHandlers } from './api/handlers/handlers.js';
 import { BodyBudget } from './api/http/body-budget.js';
 import { Replies } from './api/http/replies.js';
@@ -14,13 +14,14 @@ import { LocalServer, type LocalServerOptions } from './api/local.js';
 import { WorkerGateway } from './api/workers/gateway.js';
 import { createGatewaySource } from './api/workers/relay.js';
 import { WorkerRequests } from './api/workers/requests.js';
-import { type BackupSchedule, scheduleBackups } from './backups/schedule.js';
+import { scheduleBackups } from './backups/schedule.js';
 import { StoreBackups } from './backups/store-backups.js';
 import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
 import { syncCas } from './bootstrap/keyring.js';
 import { newConsoleKey } from './keys/console-key.js';
 import type { ManagerContext } from './lifecycle.js';
+import type { MetricsSources } from './metrics/create-metrics.js';
 import { createNoticeFile } from './notify/leaderless.js';
 import { Notifier } from './notify/notifier.js';
 import { createHttpSend } from './notify/send.js';
@@ -54,7 +55,7 @@ export function createApi(
   const { replica } = parts;
   const { retire } = lifecycle;
 
-  const call = connectToManagers(context, parts, hints);
+  const call = connectToManagers(context, replica, hints);
   const consoleKey = newConsoleKey(random, config.clusterId);
   const authorizer = startAuthorizer(context, replica, consoleKey.token);
 
@@ -102,14 +103,11 @@ export function createApi(
   const replies = new Replies(logger, clock, work, config.limits.maxBodyBytes);
   const shared = { handlers, work, authorizer, bodies, replies, clock };
   const servers: HttpStats[] = [];
-  const metrics = loadMetricsOnDemand(context, parts, {
+  const http = () => (servers.length === 0 ? null : servers.reduce(addStats));
+  const metrics = loadMetricsOnDemand(
+    { ...parts, ...alertSources, notifier, http, responses: replies.counts, version, clock },
     replies,
-    backups,
-    storeBackups,
-    servers,
-    notifier,
-    alertSources,
-  });
+  );
   return { shared, local: new LocalServer(shared), gateway, consoleKey, servers, metrics };
 }
 
@@ -145,10 +143,7 @@ function startNotifier(
 }
 
 /** The context of a call that this manager makes to its own handlers. */
-export function asManager(
-  config: ManagerConfig,
-  authorization: string | null = null,
-): Parameters<ApiHandlers['createAgentToken']>[1] {
+export function asManager(config: ManagerConfig, authorization: string | null = null): CallContext {
   const caller = {
     ...ANONYMOUS,
     name: `manager ${config.name}`,
@@ -162,7 +157,7 @@ export function asManager(
 /** Returns the transport for calls to the other managers, and looks for those that have moved. */
 function connectToManagers(
   { config, keyring, lifecycle, clock }: ManagerContext,
-  { replica, members }: ReplicaParts,
+  replica: Replica,
   hints: readonly string[],
 ) {
   const call = createHttpTransport({
@@ -180,7 +175,7 @@ function connectToManagers(
       hints,
       ownAddress: config.at.api,
       clusterId: config.clusterId,
-      members,
+      members: replica.members,
       silentMs: (server) => replica.membership.health.silentMs(server),
       transport: call,
       clock,
@@ -227,44 +222,19 @@ function reportLastWrite({ config, logger, clock }: ManagerContext, replica: Rep
   return lastWriteAlert;
 }
 
-function loadMetricsOnDemand(
-  { version, clock }: ManagerContext,
-  { replica, transport, writeSeconds, disk }: ReplicaParts,
-  sources: {
-    replies: Replies;
-    backups: BackupSchedule | null;
-    storeBackups: StoreBackups;
-    servers: readonly HttpStats[];
-    notifier: Notifier;
-    alertSources: AlertSources;
-  },
-): Api['metrics'] {
-  const { replies, backups, storeBackups, servers, notifier, alertSources } = sources;
+function loadMetricsOnDemand(sources: MetricsSources, replies: Replies): Api['metrics'] {
   let page: MetricsPage | null = null;
   return async () => {
     const { createMetrics } = await import('./metrics/create-metrics.js');
     if (page !== null) return page;
 
-    page = createMetrics({
-      responses: replies.counts,
-      replica,
-      transport,
-      backups,
-      storeBackups,
-      notifier,
-      alertSources,
-      http: () => (servers.length === 0 ? null : servers.reduce(addStats)),
-      writeSeconds,
-      disk,
-      version,
-      clock,
-    });
+    page = createMetrics(sources);
     page.register(replies.seconds);
     return page;
   };
 }
 
-/** Adds up the statistics of two servers, except for the response counts, which are shared. */
+/** Adds up the statistics of two servers. */
 const addStats = (a: HttpStats, b: HttpStats): HttpStats => ({
   ...a,
   watchers: a.watchers + b.watchers,

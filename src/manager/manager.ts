@@ -18,7 +18,7 @@ import type { Replica } from './replica/replica.js';
 import { importHttp, serveApi } from './serve-api.js';
 import type { ManagerConfig } from './shared/config.js';
 import { fitToMachine } from './sizing.js';
-import { type FirstStart, type ReplicaParts, startReplica } from './start-replica.js';
+import { type FirstStart, startReplica } from './start-replica.js';
 
 export interface RunningManager {
   /** Base URL of the API, with its actual port. */
@@ -88,7 +88,7 @@ export async function startManager(
 
     const parts = await startReplica(context, first);
     const { replica } = parts;
-    lifecycle.onStop(startHeapTrim(parts, clock));
+    lifecycle.onStop(startHeapTrim(replica, clock));
     const api = createApi(context, parts, options.hints ?? []);
     const apiAddress = await serveApi(context, replica, api);
 
@@ -147,12 +147,12 @@ function toRunningManager(
   };
 }
 
-function startHeapTrim({ replica, members }: ReplicaParts, clock: Clock): () => void {
+function startHeapTrim(replica: Replica, clock: Clock): () => void {
   return trimHeap(
     {
       commandsApplied: () => replica.stats.commandsApplied,
       liveBytes: () => residentBytes(replica.state) + replica.state.finished.headBytes,
-      hasPeers: () => members.managers.length > 1,
+      hasPeers: () => replica.members.managers.length > 1,
     },
     clock,
   );

@@ -35,7 +35,6 @@ export interface FirstStart {
 
 export interface ReplicaParts {
   readonly replica: Replica;
-  readonly members: Members;
   readonly transport: TcpTransport;
   readonly disk: DiskWatch;
   /** The durations of the writes to the disk. */
@@ -106,7 +105,7 @@ export async function startReplica(
   running = true;
   lifecycle.onStop(() => replica.stop());
 
-  return { replica, members, transport, disk, writeSeconds };
+  return { replica, transport, disk, writeSeconds };
 }
 
 /** Opens what this disk knows of the managers: their address book, and their latest boots. */

@@ -1,9 +1,10 @@
 /** The checks and calls with which a new manager prepares to join a running cluster. */
+
 import { isOlderRelease } from '../../model/util/compare-releases.js';
 import { OLDEST_VERSION } from '../../model/versions.js';
 import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, sleep } from '../../shared/clock.js';
 import { type Random, randomString } from '../../shared/random.js';
 import { NO_INPUT } from '../shared/calls.js';
 import { type BootstrapIntent, JOIN_KEY_LENGTH } from './bootstrapper.js';
@@ -93,7 +94,7 @@ export async function requireLeader(
   while (clock.nowMs() < deadline) {
     const result = await transport.call(address, 'getLeader', NO_INPUT, CALL_OPTIONS);
     if (result.kind === 'ok' && result.response.leader !== null) return;
-    await new Promise<void>((resolve) => clock.after(LEADER_POLL_MS, resolve));
+    await sleep(clock, LEADER_POLL_MS);
   }
   throw new QuorateError(
     'quorumAtRisk',

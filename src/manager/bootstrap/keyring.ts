@@ -4,6 +4,7 @@
  * signs its own certificate. A manager that joins has no CA yet, so it asks another manager to
  * sign. Once a manager runs, `syncCas` copies the CAs from the replicated state into its keyring.
  */
+
 import { chmodSync } from 'node:fs';
 import { SALVAGE_ADVICE } from '../../../storage/record.js';
 import { computeFingerprint } from '../../client/access/fetch-ca.js';
@@ -11,6 +12,7 @@ import { createTrust } from '../../client/access/trust.js';
 import { createHttpTransport } from '../../client/transport/http-call.js';
 import type { WallTime } from '../../model/time.js';
 import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
+import type { CertificateBody } from '../../protocol/schemas/access.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Unreachable } from '../../protocol/transport.js';
 import { atNextPeriod, type Clock, sleep, type Timer } from '../../shared/clock.js';
@@ -142,14 +144,6 @@ function listCertificateHosts({ listen, at, allowHosts = [] }: ManagerConfig): s
   return withoutBrackets.filter((host) => host !== '0.0.0.0' && host !== '::');
 }
 
-interface SigningRequest {
-  readonly kind: 'manager';
-  readonly name: string;
-  readonly publicKey: string;
-  readonly hosts: string[];
-  readonly joinSecret?: string;
-}
-
 /**
  * Has another manager sign a certificate. For its first certificate, this manager identifies itself
  * by its join token, and keeps trying. For a renewal, it shows its old certificate and tries each
@@ -157,7 +151,7 @@ interface SigningRequest {
  */
 async function requestCertificate(
   keyring: Keyring,
-  request: SigningRequest,
+  request: CertificateBody,
   { token, joinSecret, addresses, clock, logger }: KeyringSource,
   isStopped: () => boolean,
 ) {
@@ -181,7 +175,7 @@ async function requestCertificate(
 }
 
 function prepareFirstRequest(
-  request: SigningRequest,
+  request: CertificateBody,
   source: Pick<KeyringSource, 'token' | 'joinSecret' | 'clock'>,
 ) {
   const token = source.token();
@@ -201,7 +195,7 @@ function prepareFirstRequest(
 async function askManagers(
   transport: ReturnType<typeof createHttpTransport>,
   addresses: readonly string[],
-  body: SigningRequest,
+  body: CertificateBody,
 ) {
   let reason = 'no other manager is known';
   let permanentError: Problem | null = null;

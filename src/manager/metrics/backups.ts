@@ -1,8 +1,6 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { BackupStore } from '../../model/backups/store.js';
-import type { BackupSchedule } from '../backups/schedule.js';
-import type { StoreBackups } from '../backups/store-backups.js';
-import type { Replica } from '../replica/replica.js';
+import type { AlertSources } from '../alerts/sources.js';
 import { getLargest } from '../shared/cluster-flags.js';
 import { toSamples } from './samples.js';
 
@@ -12,9 +10,7 @@ import { toSamples } from './samples.js';
  */
 export function addBackupMetrics(
   { counter, gauge }: MetricsPage,
-  replica: Replica,
-  backups: BackupSchedule | null,
-  storeBackups: StoreBackups | undefined,
+  { replica, backups, storeBackups }: AlertSources,
 ): void {
   const forStore = (read: (store: BackupStore) => number, labels = {}): Sample[] => {
     const store = replica.state.access.backupStore;

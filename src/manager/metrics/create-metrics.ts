@@ -4,11 +4,8 @@ import type { Clock } from '../../shared/clock.js';
 import type { AlertSources } from '../alerts/sources.js';
 import type { Replies } from '../api/http/replies.js';
 import type { HttpStats } from '../api/http/server.js';
-import type { BackupSchedule } from '../backups/schedule.js';
-import type { StoreBackups } from '../backups/store-backups.js';
 import type { Notifier } from '../notify/notifier.js';
 import type { TcpTransport } from '../peers/peers.js';
-import type { Replica } from '../replica/replica.js';
 import type { DiskWatch } from '../shared/disk-watch.js';
 import { addAlertMetrics } from './alerts.js';
 import { addBackupMetrics } from './backups.js';
@@ -23,18 +20,13 @@ import { addServiceMetrics } from './services.js';
 import { addNodeHealth, addStateMetrics, addTaskTotals } from './state.js';
 import { addStorageMetrics } from './storage.js';
 
-export interface MetricsSources {
-  readonly replica: Replica;
+export interface MetricsSources extends AlertSources {
   readonly transport: TcpTransport;
   readonly responses: Replies['counts'];
   /** Null until the HTTP server is loaded. */
   readonly http: () => HttpStats | null;
   readonly writeSeconds: Histogram;
-  /** Null if this manager makes no backups by itself. */
-  readonly backups: BackupSchedule | null;
-  readonly storeBackups?: StoreBackups;
   readonly notifier?: Notifier;
-  readonly alertSources: AlertSources;
   readonly disk: DiskWatch;
   readonly version: string;
   readonly clock: Clock;
@@ -49,7 +41,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   const page = new MetricsPage(sources.version);
   // Prometheus ends the series beyond its `sample_limit`. If it still saw a leader, but not the
   // alerts of that leader, it would report those alerts as resolved.
-  addAlertMetrics(page, sources.alertSources);
+  addAlertMetrics(page, sources);
   addTaskTotals(page, replica);
   addQueueMetrics(page, replica);
   addServiceMetrics(page, replica);
@@ -59,7 +51,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addRaftMetrics(page, replica);
   addProposalMetrics(page, replica);
   addLeaderMetrics(page, replica, clock);
-  addBackupMetrics(page, replica, sources.backups, sources.storeBackups);
+  addBackupMetrics(page, sources);
   addNotificationMetrics(page, replica, sources.notifier);
   addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
   addPeerMetrics(page, replica, sources.transport);

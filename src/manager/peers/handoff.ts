@@ -10,8 +10,6 @@ import type { DiskSpace } from '../shared/disk-space.js';
 import { decodeJson, encodeJson } from './handshake.js';
 import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './transport.js';
 
-export const encodeHandoff = (handoff: HandoffState): Uint8Array => encodeJson(handoff);
-export const encodeMachineStatus = (status: MachineStatus): Uint8Array => encodeJson(status);
 export const encodeWorkerHeartbeats = (heartbeats: readonly WorkerHeartbeat[]): Uint8Array =>
   encodeJson({ heartbeats });
 

@@ -1,17 +1,14 @@
 import { encodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Timer } from '../../shared/clock.js';
 import { jitter } from '../../shared/random.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import type { PeerConnection } from './connection.js';
 import { type DialFailure, dial } from './dial.js';
 import type { FrameType } from './frames.js';
-import { encodeHandoff, encodeMachineStatus, encodeWorkerHeartbeats } from './handoff.js';
 import { encodeBoots } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
-import type { HandoffState, MachineStatus } from './transport.js';
 
 /** A shorter outage, such as a restart of the peer, gets no warning. */
 const WARN_AFTER_MS = 5000;
@@ -88,20 +85,8 @@ export class PeerLink {
     for (const chunk of chunks) this.#waitingBytes += chunk.length;
   }
 
-  sendHandoff(handoff: HandoffState): void {
-    this.#sendUnlessBusy('handoff', encodeHandoff(handoff));
-  }
-
-  sendMachineStatus(status: MachineStatus): void {
-    this.#sendUnlessBusy('machineStatus', encodeMachineStatus(status));
-  }
-
-  sendWorkerHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
-    this.#sendUnlessBusy('workerHeartbeats', encodeWorkerHeartbeats(heartbeats));
-  }
-
   /** Drops the frame if the link is down or full. The same information is resent periodically. */
-  #sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
+  sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
     const connection = this.#connection;
     if (connection === null || !this.#isConnected) return;
     if (!this.#isFull(connection)) connection.write(type, [payload]);

@@ -2,6 +2,7 @@
  * Connects this manager to the others. It sends over one `PeerLink` for each manager in the address
  * book, and receives through one `PeerServer`.
  */
+
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
@@ -15,7 +16,8 @@ import type { Addresses, Members } from '../membership/known-managers.js';
 import type { Endpoint } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import { BootCounters, type BootRecord, type BootStore } from './copied-disks.js';
-import type { FatalCode } from './handshake.js';
+import { encodeWorkerHeartbeats } from './handoff.js';
+import { encodeJson, type FatalCode } from './handshake.js';
 import {
   createPeerStats,
   DEFAULT_PEER_LIMITS,
@@ -165,15 +167,15 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     },
 
     sendHandoff(to: ServerId, handoff: HandoffState): void {
-      links.get(to)?.sendHandoff(handoff);
+      links.get(to)?.sendUnlessBusy('handoff', encodeJson(handoff));
     },
 
     sendMachineStatus(to: ServerId, status: MachineStatus): void {
-      links.get(to)?.sendMachineStatus(status);
+      links.get(to)?.sendUnlessBusy('machineStatus', encodeJson(status));
     },
 
     sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void {
-      links.get(to)?.sendWorkerHeartbeats(heartbeats);
+      links.get(to)?.sendUnlessBusy('workerHeartbeats', encodeWorkerHeartbeats(heartbeats));
     },
 
     flush(): void {

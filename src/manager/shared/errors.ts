@@ -47,3 +47,7 @@ export const formatTooEarly = (
   { number }: ClusterVersion,
 ): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when that will happen, and quorate upgrade finish finishes it now`;
+
+/** The error for a call that exceeds a limit on open calls. The caller may retry in a second. */
+export const tooManyCalls = (reason: string): QuorateError =>
+  new QuorateError('overloaded', reason, 1000);

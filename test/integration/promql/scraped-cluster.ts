@@ -35,8 +35,7 @@ function createShell(manager: VirtualManager, writeSeconds: Histogram) {
     writeSeconds,
     version: 'test',
     responses: replies.counts,
-    backups: null,
-    alertSources: { replica, config: manager.config },
+    config: manager.config,
     http: () => null,
     transport: { peersConnected: 0, stats: { connectionsOpened: 0, rejected: {} } } as never,
     disk: {

@@ -1,7 +1,10 @@
 /** The manager's real HTTP server with fake handlers, and helpers that call it. */
+
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
+import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
+import { Replies } from '../../../src/manager/api/http/replies.js';
 import {
   createHttpServer,
   type HttpOptions,
@@ -45,6 +48,7 @@ export async function serve(
   options: Partial<HttpOptions> = {},
 ): Promise<{
   server: HttpServer;
+  counts: Replies['counts'];
   base: string;
   port: number;
   calls: Call[];
@@ -70,23 +74,32 @@ export async function serve(
     ]),
   ) as unknown as ApiHandlers;
 
+  const {
+    work = new WorkQueue(systemClock),
+    clock = systemClock,
+    limits = DEFAULT_LIMITS,
+  } = options;
+  const replies = new Replies(options.logger ?? logger, clock, work, limits.maxBodyBytes);
   const server = await createHttpServer({
     handlers,
-    work: new WorkQueue(systemClock),
+    work,
+    authorizer: null,
+    bodies: new BodyBudget(limits.maxBodyBytes),
+    replies,
     hostCheck: new HostCheck(directoryOf(founded(1, { api: () => 'http://manager-1.test:7101' }))),
-    limits: DEFAULT_LIMITS,
+    limits,
     listen: { host: '127.0.0.1', port: 0 },
     health: { alive: () => null, ready: () => null },
     metrics: async () => ({ contentType: 'text/plain', scrape: async () => 'quorate_up 1\n' }),
     logger,
-    clock: systemClock,
+    clock,
     version: '1.2.3',
     dateMs: systemClock.wallMs,
     ...options,
   });
 
   const base = await server.listen();
-  return { server, base, port: Number(new URL(base).port), calls, logger };
+  return { server, counts: replies.counts, base, port: Number(new URL(base).port), calls, logger };
 }
 
 /** Uses node:http, which sends headers as given. fetch would set Host and Origin itself. */

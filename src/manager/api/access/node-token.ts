@@ -3,8 +3,8 @@
  * node token instead, which is a secret that is valid for one node.
  */
 
-import { createHash } from 'node:crypto';
 import type { NodeId } from '../../../model/ids.js';
+import { hashSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../../shared/roles.js';
 import { certificateRevoked } from './client-certificate.js';
@@ -13,8 +13,7 @@ import { certificateRevoked } from './client-certificate.js';
  * Hashes the secret of a node token. The record of the node's owner stores this hash where it would
  * otherwise store the fingerprint of a certificate's key. The prefix tells the two apart.
  */
-export const toNodeKey = (secret: string): string =>
-  `token-${createHash('sha256').update(secret).digest('base64url')}`;
+export const toNodeKey = (secret: string): string => `token-${hashSecret(secret)}`;
 
 /**
  * Returns the worker whose node token is in the header, or null for any other header. Rejects with

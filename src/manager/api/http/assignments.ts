@@ -1,8 +1,7 @@
-import type { FastifyReply, FastifyRequest } from 'fastify';
 import { stringifyJson } from '../../../model/util/json-numbers.js';
-import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
+import { tooManyCalls } from '../../shared/errors.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import { needsDecoding, type Replies } from './replies.js';
@@ -29,22 +28,14 @@ export class AssignmentStreams {
     for (const stop of [...this.#stops]) stop();
   }
 
-  async serve(
-    request: FastifyRequest,
-    reply: FastifyReply,
-    input: RequestInput<'watchAssignments'>,
-    context: RequestContext,
-  ): Promise<void> {
-    const { raw } = reply;
+  async serve(input: RequestInput<'watchAssignments'>, context: RequestContext): Promise<void> {
+    const { reply } = context;
+    const { request, raw } = reply;
     // This is set once the stream counts as open.
     let stop: (() => void) | null = null;
     try {
       if (this.open >= this.#maxOpen)
-        throw new QuorateError(
-          'overloaded',
-          `${this.#maxOpen} workers are connected already`,
-          1000,
-        );
+        throw tooManyCalls(`${this.#maxOpen} workers are connected already`);
       const stream = await this.#handle(input, context);
 
       reply.hijack();

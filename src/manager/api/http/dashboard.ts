@@ -1,8 +1,12 @@
 import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { FastifyInstance } from 'fastify';
+import { getOrCreate } from '../../../model/util/multimap.js';
 import { PAGE_ASSETS, PAGES } from '../../../protocol/dashboard-pages.js';
-import { readAsset } from './dashboard-files.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import { packageRoot } from '../../../shared/package.js';
 
 const PAGE_PATHS = PAGES.flatMap(({ path, detail }) =>
   detail ? [`/${path}`, `/${path}/:id`] : [`/${path}`],
@@ -43,19 +47,12 @@ export function registerDashboard(
   count: (name: string, status: number) => void,
 ): void {
   const cache = new Map<string, Asset>();
-  const loadAsset = (file: string): Asset => {
-    let found = cache.get(file);
-    if (found === undefined) {
+  const loadAsset = (file: string): Asset =>
+    getOrCreate(cache, file, () => {
       const plain = readAsset(file);
-      found = {
-        plain,
-        zipped: gzipSync(plain),
-        etag: `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"`,
-      };
-      cache.set(file, found);
-    }
-    return found;
-  };
+      const hash = createHash('sha256').update(plain).digest('base64url');
+      return { plain, zipped: gzipSync(plain), etag: `"${hash.slice(0, 22)}"` };
+    });
 
   for (const [url, { file, type }] of Object.entries(DASHBOARD_FILES)) {
     app.route({
@@ -73,5 +70,17 @@ export function registerDashboard(
         return reply.header('content-encoding', 'gzip').send(zipped);
       },
     });
+  }
+}
+
+/** Reads a file of the build of src/dashboard. */
+function readAsset(file: string): Buffer {
+  try {
+    return readFileSync(join(packageRoot(), 'dist/src/dashboard', file));
+  } catch (error) {
+    throw new QuorateError(
+      'routeNotFound',
+      `this manager was built without its dashboard (${(error as Error).message}): run make build`,
+    );
   }
 }

@@ -1,11 +1,11 @@
 /** Writes the stream of events (handlers/events/events.ts) to an HTTP response. */
 
 import type { ServerResponse } from 'node:http';
-import type { FastifyReply, FastifyRequest } from 'fastify';
-import { QuorateError } from '../../../protocol/errors.js';
+import { getOrCreate } from '../../../model/util/multimap.js';
 import { type EventLine, isEvent } from '../../../protocol/events.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { Clock } from '../../../shared/clock.js';
+import { tooManyCalls } from '../../shared/errors.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';
@@ -23,13 +23,7 @@ interface Format {
 
 /** PERF: many readers get the same line, so each line is serialized only once. */
 const jsons = new WeakMap<EventLine, string>();
-function toJson(line: EventLine): string {
-  const known = jsons.get(line);
-  if (known !== undefined) return known;
-  const json = JSON.stringify(line);
-  jsons.set(line, json);
-  return json;
-}
+const toJson = (line: EventLine): string => getOrCreate(jsons, line, () => JSON.stringify(line));
 
 const NDJSON: Format = { type: 'application/x-ndjson', text: (line) => `${toJson(line)}\n` };
 const SSE: Format = {
@@ -56,13 +50,9 @@ export class EventStreams {
     this.#clock = clock;
   }
 
-  async serve(
-    request: FastifyRequest,
-    reply: FastifyReply,
-    input: RequestInput<'watchEvents'>,
-    context: RequestContext,
-  ): Promise<void> {
-    const { raw } = reply;
+  async serve(input: RequestInput<'watchEvents'>, context: RequestContext): Promise<void> {
+    const { reply } = context;
+    const { request, raw } = reply;
     const format = request.headers.accept?.includes(SSE.type) === true ? SSE : NDJSON;
     // A browser reconnects with the original URL, and sends its last event's id in this header.
     const last = request.headers['last-event-id'];
@@ -71,7 +61,7 @@ export class EventStreams {
 
     if (this.open >= MAX_READERS) {
       const detail = `this manager has ${MAX_READERS} readers of events already: ask another one`;
-      this.#replies.failStream('events', new QuorateError('overloaded', detail, 1000), reply);
+      this.#replies.failStream('events', tooManyCalls(detail), reply);
       context.abort();
       return;
     }

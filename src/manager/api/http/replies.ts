@@ -66,13 +66,8 @@ export class Replies {
   }
 
   /** Sends what `result` resolves to as JSON, or its rejection as a problem. */
-  send(
-    name: string,
-    startedAt: number,
-    result: Promise<unknown>,
-    request: FastifyRequest,
-    reply: FastifyReply,
-  ): void {
+  send(name: string, startedAt: number, result: Promise<unknown>, reply: FastifyReply): void {
+    const { request } = reply;
     result
       .then(async (value) => {
         if (needsDecoding(request, value)) await this.decode(value, 'request');

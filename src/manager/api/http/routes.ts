@@ -1,10 +1,10 @@
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
+import type { FastifyInstance } from 'fastify';
 import { contracts, type RequestInput } from '../../../protocol/http.js';
 import { parseStamp, takesStamp } from '../../../protocol/late-write-headers.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { ApiHandlers, CallContext } from '../api.js';
+import type { CallContext } from '../api.js';
+import type { LocalServerOptions } from '../local.js';
 import { getCaller } from './admission.js';
 import type { AssignmentStreams } from './assignments.js';
 import { drained, RequestContext } from './context.js';
@@ -14,15 +14,12 @@ import type { Replies } from './replies.js';
 import type { SubmitSockets } from './submit-sockets.js';
 import { queryCoercion } from './validate.js';
 
-export interface RoutesOptions {
-  readonly handlers: ApiHandlers;
-  readonly replies: Replies;
+export interface RoutesOptions extends LocalServerOptions {
   readonly assignments: AssignmentStreams;
   readonly events: EventStreams;
   readonly submitSockets: SubmitSockets | null;
   /** The open calls that must be aborted when the server closes. */
   readonly inFlight: Set<RequestContext>;
-  readonly clock: Clock;
 }
 
 /** Registers all routes of the table, with validation. */
@@ -51,24 +48,17 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         if (name === 'submitTasks') submitSockets?.offer(reply);
 
         if (name === 'watchAssignments')
-          void assignments.serve(
-            request,
-            reply,
-            input as RequestInput<'watchAssignments'>,
-            context,
-          );
+          void assignments.serve(input as RequestInput<'watchAssignments'>, context);
         else if (name === 'watchEvents')
-          void events.serve(request, reply, input as RequestInput<'watchEvents'>, context);
+          void events.serve(input as RequestInput<'watchEvents'>, context);
         else if (name === 'getBackup')
           void sendBytes(
             name,
             handlers.getBackup(input as RequestInput<'getBackup'>, context),
-            request,
-            reply,
             context,
             replies,
           );
-        else replies.send(name, clock.nowMs(), handle(input, context), request, reply);
+        else replies.send(name, clock.nowMs(), handle(input, context), reply);
       },
     });
   }
@@ -78,12 +68,10 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
 async function sendBytes(
   name: RouteName,
   source: Promise<AsyncIterable<Uint8Array>>,
-  request: FastifyRequest,
-  reply: FastifyReply,
-  { signal }: RequestContext,
+  { reply, signal }: RequestContext,
   replies: Replies,
 ): Promise<void> {
-  const { raw } = reply;
+  const { request, raw } = reply;
   try {
     const bytes = await source;
 

@@ -6,18 +6,16 @@ import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest }
 import type { WallTime } from '../../../model/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { FORWARDED_HEADER } from '../../../protocol/routes.js';
-import type { Clock } from '../../../shared/clock.js';
+import { type Clock, sleep } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import type { WorkQueue } from '../../overload/work-queue.js';
 import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.js';
 import { LimitedLog } from '../../shared/log-limit.js';
-import type { Admission } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
-import type { ApiHandlers } from '../api.js';
+import type { LocalServerOptions } from '../local.js';
 import { admitRequests, getCaller, reauthorize } from './admission.js';
 import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
-import { BodyBudget, limitBodies } from './body-budget.js';
+import { limitBodies } from './body-budget.js';
 import { Connections } from './connections.js';
 import type { RequestContext } from './context.js';
 import { registerDashboard } from './dashboard.js';
@@ -27,7 +25,6 @@ import { type OperationsOptions, registerOperations } from './health-and-metrics
 import type { HostCheck } from './host-check.js';
 import { registerFallbacks } from './methods.js';
 import { queueRequests } from './queueing.js';
-import { Replies, type ResponseCounts } from './replies.js';
 import { registerRoutes } from './routes.js';
 import { SubmitSockets } from './submit-sockets.js';
 import { rejectPlainHttp, type ServerTls, tlsOptions, watchCertificates } from './tls.js';
@@ -36,30 +33,21 @@ const MAX_DATE_ERROR_MS = 1000;
 const CLOSE_POLL_MS = 20;
 const REPEAT_WARNING_MS = 300_000;
 
-export interface HttpOptions extends OperationsOptions {
-  readonly handlers: ApiHandlers;
-  readonly work: WorkQueue;
-  /** Missing or null if all callers are allowed. */
-  readonly authorizer?: Admission | null;
+export interface HttpOptions extends LocalServerOptions, OperationsOptions {
   /** Missing or null for plain HTTP. */
   readonly tls?: ServerTls | null;
   readonly hostCheck: Pick<HostCheck, 'check'>;
   readonly listen: Endpoint;
   /** Whether this is the port for proxies, to which no manager forwards a call. */
   readonly isForProxies?: boolean;
-  /** Shared with the calls within the process. By default the server has its own. */
-  readonly replies?: Replies;
-  readonly bodies?: BodyBudget;
   readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxConnections' | 'maxWorkers'>;
   readonly logger: Logger;
-  readonly clock: Clock;
   /** The date of the cluster, in milliseconds since 1970. */
   dateMs(): WallTime;
 }
 
 /** Numbers for metrics. */
 export interface HttpStats {
-  readonly responses: { readonly [route: string]: ResponseCounts };
   /** Open streams of assignments. */
   readonly watchers: number;
   /** Open streams of events. */
@@ -83,9 +71,7 @@ export interface HttpServer {
 
 /** Serves the API: host check, authorizer, body budget, work queue, parser, validation, handler. */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
-  const { handlers, limits, logger, clock } = options;
-  const bodies = options.bodies ?? new BodyBudget(limits.maxBodyBytes);
-  const replies = options.replies ?? new Replies(logger, clock, options.work, limits.maxBodyBytes);
+  const { handlers, work, authorizer, bodies, replies, limits, logger, clock } = options;
   const count = (name: string, status: number): void => replies.count(name, status);
   const connections = new Connections(count);
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
@@ -94,17 +80,16 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const inFlight = new Set<RequestContext>();
   let closing = false;
 
-  const { tls = null, authorizer = null } = options;
-  const shared = { handlers, work: options.work, authorizer, bodies, replies, clock };
+  const { tls = null } = options;
   const submitSockets =
     options.isForProxies === true
       ? null
-      : new SubmitSockets(shared, connections, limits.maxConnections);
+      : new SubmitSockets(options, connections, limits.maxConnections);
 
   const fail = (error: unknown, request: FastifyRequest, reply: FastifyReply): void => {
     if (authorizer !== null && getCaller(request) == null) closeIfBodyIsLarge(reply);
     // Most rejections bypass the work queue, which would normally let Raft's messages go first.
-    options.work.serveConsensus();
+    work.serveConsensus();
     replies.fail(error, request, reply);
   };
 
@@ -141,17 +126,9 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   admitRequests(app, authorizer);
   limitBodies(app, bodies);
   registerBodies(app, bodies.parsed);
-  queueRequests(app, options.work, clock);
+  queueRequests(app, work, clock);
 
-  registerRoutes(app, {
-    handlers,
-    replies,
-    assignments,
-    events,
-    submitSockets,
-    inFlight,
-    clock,
-  });
+  registerRoutes(app, { ...options, assignments, events, submitSockets, inFlight });
   registerOperations(app, options, count);
   registerDashboard(app, count);
   registerFallbacks(app);
@@ -169,7 +146,6 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     app,
     submitSockets,
     stats: {
-      responses: replies.counts,
       get watchers() {
         return assignments.open;
       },
@@ -275,7 +251,7 @@ async function closeGracefully(
     // after its commit.
     for (const context of [...inFlight]) context.abort();
     app.server.closeIdleConnections();
-    await Promise.race([done, new Promise<void>((resolve) => clock.after(CLOSE_POLL_MS, resolve))]);
+    await Promise.race([done, sleep(clock, CLOSE_POLL_MS)]);
   }
 
   connections.destroyAll();

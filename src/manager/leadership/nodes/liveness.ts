@@ -104,9 +104,6 @@ export class Liveness {
   }
 
   /** The number of nodes with a lease. */
-  get size(): number {
-    return this.#leases.size;
-  }
 
   /** False from the moment that the node is declared lost. */
   has(nodeId: NodeId): boolean {

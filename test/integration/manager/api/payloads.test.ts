@@ -362,11 +362,17 @@ t.test('responses that are ready together expand their payloads in turns', async
   const replies = new Replies(silentLogger, process.clock, replica.work, 0);
   const sent: string[] = [];
   const send = (text: string) => sent.push(text);
-  const reply = { code: () => reply, header: () => reply, send } as unknown as FastifyReply;
+  const request = { headers: {} };
+  const reply = {
+    request,
+    code: () => reply,
+    header: () => reply,
+    send,
+  } as unknown as FastifyReply;
 
   const { input } = runOf(3);
   for (const run of [{ ...runOf(0), input: null, payload: encodeValue(input) }, runOf(0)])
-    replies.send('getTask', 0, Promise.resolve({ run }), { headers: {} } as never, reply);
+    replies.send('getTask', 0, Promise.resolve({ run }), reply);
   await sim.until(() => sent.length === 2, 'both are sent');
 
   t.same(

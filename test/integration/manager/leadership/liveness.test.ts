@@ -63,7 +63,7 @@ t.test('liveness: the lease counts from the last message in the current session'
   liveness.declarationFailed(nodeId('a'), session(9), 17_300);
   liveness.remove(nodeId('a'));
   liveness.declarationFailed(nodeId('a'), session(1), 17_300);
-  t.equal(liveness.size, 0, 'a removed node stays removed');
+  t.notOk(liveness.has(nodeId('a')), 'a removed node stays removed');
 });
 
 t.test(

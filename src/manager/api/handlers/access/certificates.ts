@@ -26,6 +26,7 @@ import { deriveJoinKey } from '../../../keys/token.js';
 import { parseAddressBook } from '../../../membership/address-book.js';
 import { OnePerPass } from '../../../overload/burst-throttle.js';
 import type { Replica } from '../../../replica/replica.js';
+import { tooManyCalls } from '../../../shared/errors.js';
 import { type Caller, permissionDenied } from '../../../shared/roles.js';
 import { getTrustedCas } from '../../access/client-certificate.js';
 import { ownershipError } from '../../access/node-owners.js';
@@ -75,11 +76,7 @@ export function certificateHandlers({
       requireOwnIdentity(caller, body);
 
       if (signing.waiting >= MAX_WAITING)
-        throw new QuorateError(
-          'overloaded',
-          `${MAX_WAITING} certificates are waiting to be signed: try again later`,
-          1000,
-        );
+        throw tooManyCalls(`${MAX_WAITING} certificates are waiting to be signed: try again later`);
       await signing.wait();
       if (!replica.leadershipConfirmed) await replica.read();
 

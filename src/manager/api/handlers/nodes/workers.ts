@@ -40,7 +40,7 @@ import type { ReportsBody, ReportsResponse } from '../../../../protocol/schemas/
 import type { Leadership } from '../../../leadership/leadership.js';
 import { stoppingError } from '../../../replica/errors.js';
 import type { Replica } from '../../../replica/replica.js';
-import { superseded } from '../../../shared/errors.js';
+import { superseded, tooManyCalls } from '../../../shared/errors.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { weighPackReads } from '../../../shared/pack-reads.js';
 import { type Caller, requireOwnNode } from '../../../shared/roles.js';
@@ -268,11 +268,7 @@ export function workerHandlers(options: HandlersOptions) {
       if (!replica.leadershipConfirmed) await replica.read('control');
       const leadership = requireLeadership(replica);
       if (leadership.watches.size >= config.limits.maxWorkers)
-        throw new QuorateError(
-          'overloaded',
-          `${config.limits.maxWorkers} workers are connected already`,
-          1000,
-        );
+        throw tooManyCalls(`${config.limits.maxWorkers} workers are connected already`);
 
       const node = requireSession(replica, params.id, query.session, context.caller);
       const watch = leadership.watch(node.id, node.session);

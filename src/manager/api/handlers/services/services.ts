@@ -26,17 +26,15 @@ type ServiceCommand = Command & { readonly id: string };
 
 export function serviceHandlers(options: HandlersOptions) {
   const { replica, random } = options;
-  const requireService = (id: string, caller: Caller | null): Service =>
-    requireVisibleService(replica, id, caller);
 
   const change = async (command: ServiceCommand, caller: Caller | null) => {
     await replica.read();
-    requireService(command.id, caller);
+    requireVisibleService(replica, command.id, caller);
     return (await proposeOrThrow(replica, command, caller)).revision;
   };
   const changeAndView = async (command: ServiceCommand, caller: Caller | null) => {
     await change(command, caller);
-    return toView(replica, requireService(command.id, caller), caller);
+    return toView(replica, requireVisibleService(replica, command.id, caller), caller);
   };
 
   const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
@@ -66,7 +64,7 @@ export function serviceHandlers(options: HandlersOptions) {
 
     getService: async ({ params, query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
-      const view = toView(replica, requireService(params.id, caller), caller);
+      const view = toView(replica, requireVisibleService(replica, params.id, caller), caller);
       if (query.maxInstances === undefined) return view;
 
       // Put healthy instances last, so that the limit does not hide those with problems.
@@ -87,7 +85,7 @@ export function serviceHandlers(options: HandlersOptions) {
 
     rollbackService: async ({ params: { id }, body }, { caller = null }) => {
       await replica.read();
-      const service = requireService(id, caller);
+      const service = requireVisibleService(replica, id, caller);
       const requestId = toRequestId(body.requestId);
       // A repeated request must not roll back a second time.
       if (service.requestIds.includes(requestId)) return toView(replica, service, caller);

@@ -14,9 +14,9 @@ import {
 import { headerOf } from '../../../../cluster/state/steps/records.js';
 import { isReset, type Segment } from '../../../../model/steps/stream.js';
 import { FINISHED, type Task } from '../../../../model/task.js';
-import { QuorateError } from '../../../../protocol/errors.js';
 import type { StreamPage } from '../../../../protocol/schemas/task-streams.js';
 import type { Replica } from '../../../replica/replica.js';
+import { tooManyCalls } from '../../../shared/errors.js';
 import type { Caller } from '../../../shared/roles.js';
 import { requireDuration } from '../../../tasks/options.js';
 import { implement } from '../../api.js';
@@ -91,7 +91,7 @@ export function taskStreamHandlers({ replica }: HandlersOptions) {
     const waiters = replica.waiters.streams;
     if (waiters.full) {
       const detail = `${waiters.size} calls are waiting for streams here already: ask again without wait`;
-      throw new QuorateError('overloaded', detail, 1000);
+      throw tooManyCalls(detail);
     }
 
     await waiters.wait(task.id, waitMs, signal);

@@ -14,9 +14,9 @@
 import { decodeOutput } from '../../../../client/tasks/output.js';
 import { taskId } from '../../../../model/ids.js';
 import { type AttemptLog, FINISHED, type Task } from '../../../../model/task.js';
-import { QuorateError } from '../../../../protocol/errors.js';
 import type { LogOffset, LogPage } from '../../../../protocol/schemas/logs.js';
 import { stoppingError } from '../../../replica/errors.js';
+import { tooManyCalls } from '../../../shared/errors.js';
 import { requireDuration } from '../../../tasks/options.js';
 import { type CallContext, implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
@@ -47,10 +47,8 @@ export function logHandlers(options: HandlersOptions) {
   return implement({
     getLog: async ({ params: { id }, query }, context) => {
       if (readers >= MAX_READERS)
-        throw new QuorateError(
-          'overloaded',
+        throw tooManyCalls(
           `this manager has ${MAX_READERS} readers of logs already: ask another one`,
-          1000,
         );
 
       readers += 1;

@@ -17,6 +17,7 @@ import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../../protocol/schemas/tasks.js';
 import { explain } from '../../../../scheduler/explain/explain.js';
 import type { Replica } from '../../../replica/replica.js';
+import { tooManyCalls } from '../../../shared/errors.js';
 import { weighPackReads } from '../../../shared/pack-reads.js';
 import { measureValue } from '../../../shared/value-size.js';
 import { toDate } from '../../../summaries/services.js';
@@ -128,10 +129,8 @@ function readHandlers({ replica, clock }: HandlersOptions) {
 
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
-        throw new QuorateError(
-          'overloaded',
+        throw tooManyCalls(
           `${waiters.size} calls are waiting for tasks here already: ask again without wait`,
-          1000,
         );
 
       // There is no await between requireTask() and wait(), so no change is missed.

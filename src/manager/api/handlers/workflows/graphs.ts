@@ -28,11 +28,9 @@ import {
 } from '../../../../model/workflow.js';
 import type { WorkflowGraph, WorkflowStage } from '../../../../protocol/schemas/workflows.js';
 import type { Clock } from '../../../../shared/clock.js';
-import type { ListSource } from '../tasks/list.js';
+import { type ListSource, TIME_SLICE_MS } from '../tasks/list.js';
 
 const MAX_CACHED_GRAPHS = 16;
-/** The longest time without a pause for other work. */
-const TIME_SLICE_MS = 5;
 /** The first elements of an array start first, so its start time is taken from only this many. */
 const FIRST_ELEMENTS = 8;
 

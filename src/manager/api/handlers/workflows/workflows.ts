@@ -25,6 +25,7 @@ import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
 import type { Clock } from '../../../../shared/clock.js';
+import { tooManyCalls } from '../../../shared/errors.js';
 import { measureView } from '../../../shared/page-size.js';
 import { type Caller, requireOwnNode } from '../../../shared/roles.js';
 import { TaskIds } from '../../../tasks/ids.js';
@@ -161,8 +162,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const waitMs = requireDuration('wait', query.wait);
       const { finished } = replica.waiters;
       if (requireWorkflow(id, caller).status.state === 'pending' && waitMs > 0) {
-        if (finished.full)
-          throw new QuorateError('overloaded', 'too many calls wait here: ask without wait', 1000);
+        if (finished.full) throw tooManyCalls('too many calls wait here: ask without wait');
         await finished.wait(taskId(id), waitMs, signal);
         if (replica.isReplacing) await replica.read();
       }

@@ -33,7 +33,7 @@ t.setTimeout(300_000);
 t.test(
   'every route reaches its handler with its input, and the client agrees with the route table',
   async (t) => {
-    const { server, base, calls } = await serve({
+    const { server, counts, base, calls } = await serve({
       getTask: async () => {
         throw new QuorateError('taskNotFound', 'there is no task t1');
       },
@@ -159,8 +159,8 @@ t.test(
       }
     }
 
-    t.same(server.stats.responses['submitTask'], { ok: 1, rejected: 0, failed: 0 });
-    t.same(server.stats.responses['getTask'], { ok: 0, rejected: 1, failed: 0 });
+    t.same(counts['submitTask'], { ok: 1, rejected: 0, failed: 0 });
+    t.same(counts['getTask'], { ok: 0, rejected: 1, failed: 0 });
 
     await transport.close();
     await server.close();
@@ -404,7 +404,7 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   let whyUnhealthy: string | null = null;
   let whyNotReady: string | null = null;
   const health = { alive: () => whyUnhealthy, ready: () => whyNotReady };
-  const { server, base } = await serve({}, { health });
+  const { server, counts, base } = await serve({}, { health });
 
   t.match(await sendRequest(base, 'GET', '/healthz'), { status: 200, text: '{"status":"ok"}' });
   for (const path of ['/healthz', '/readyz', '/metrics', '/v1/openapi.json'])
@@ -495,7 +495,7 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   );
 
   // Four HEADs and four GETs have succeeded above, and /readyz and /healthz have each failed once.
-  const { ok, rejected, failed } = server.stats.responses['other'] as {
+  const { ok, rejected, failed } = counts['other'] as {
     ok: number;
     rejected: number;
     failed: number;

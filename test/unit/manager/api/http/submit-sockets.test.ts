@@ -159,7 +159,7 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
 }
 
 t.test('a handler and the metrics see the same call over HTTP and over the socket', async (t) => {
-  const { submit, untilSocket, calls, requests, server } = await open(t);
+  const { submit, untilSocket, calls, requests, counts } = await open(t);
   const observe = async () => {
     const task = { run: { ...TASK.run, input: 'ä "\n' } };
     const result = await submit({ task, query: { wait: 500 }, stamp: STAMP });
@@ -176,7 +176,7 @@ t.test('a handler and the metrics see the same call over HTTP and over the socke
   t.same(await observe(), overHttp);
   t.match(overHttp, { result: ACCEPTED, caller: CALLER, stamp: STAMP });
   t.equal(requests.length, requestCount);
-  t.same(server.stats.responses['submitTasks'], { ok: calls.length, rejected: 2, failed: 0 });
+  t.same(counts['submitTasks'], { ok: calls.length, rejected: 2, failed: 0 });
 });
 
 t.test(

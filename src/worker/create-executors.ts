@@ -10,7 +10,7 @@ import { type CreatedHandlers, createHandlers } from './create-handlers.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
 import { findDockerSocket } from './executors/docker/find-socket.js';
 import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.js';
-import { createExecExecutor } from './executors/exec/exec.js';
+import { ExecExecutor } from './executors/exec/exec.js';
 import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec/exec-user.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import { openLimits } from './executors/exec/limits.js';
@@ -97,7 +97,7 @@ export function createExecutors(
     maxMemoryMiB: options.capacity?.memoryMiB,
     maxProcesses: options.maxProcesses,
   });
-  const exec = createExecExecutor({
+  const exec = new ExecExecutor({
     get nodeId() {
       return nodeId();
     },

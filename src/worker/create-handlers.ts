@@ -16,7 +16,7 @@ import { checkHandlers, describeHandlers, type HandlerInfo } from './executors/h
 import { createHandlerExecutor } from './executors/handler/handler.js';
 import { HandlerSets } from './executors/handler/handler-sets.js';
 import { ProcessPool } from './executors/handler/processes/pool.js';
-import { createHandlerThreads } from './executors/handler/threads.js';
+import { HandlerThreads } from './executors/handler/threads.js';
 import { type HandlerOptions, parseDurationOption } from './options.js';
 import { readPythonFiles } from './shared/assets.js';
 
@@ -135,7 +135,7 @@ export function createHandlers(
 
     const size = countSlots(source, options);
     const pool = runsInThreads(source)
-      ? createHandlerThreads({ module: source, threads: size, clock, logger })
+      ? new HandlerThreads({ module: source, threads: size, clock, logger })
       : createProcessPool(source, size);
     return { handler: pool, handlers: pool.handlers, close: () => pool.close() };
   };

@@ -8,7 +8,7 @@ import { RUN_OPTIONS } from '../../../src/model/task.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import { createExecExecutor, type ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
@@ -74,7 +74,7 @@ export interface Launched {
 
 /** An executor for programs that is closed after the test. */
 export function launcher(t: Test, isolation: Isolation | null = null): Launched {
-  const executor = createExecExecutor({
+  const executor = new ExecExecutor({
     nodeId: 'node-9',
     clock: systemClock,
     logger: silentLogger,

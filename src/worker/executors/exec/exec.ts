@@ -66,19 +66,10 @@ export interface ExecOptions {
   readonly user?: ExecUser | null;
 }
 
-export interface ExecExecutor extends Executor {
-  /** The isolation mode in use. Rejects if the requested mode is unavailable. */
-  readonly isolation: Promise<Isolation>;
-  /** Kills all running programs. */
-  close(): void;
-}
-
 const NO_LIMITS = { cpuMillis: 0, memoryMiB: 0 };
 
-export const createExecExecutor = (options: ExecOptions): ExecExecutor =>
-  new ProgramExecutor(options);
-
-class ProgramExecutor implements ExecExecutor {
+export class ExecExecutor implements Executor {
+  /** The isolation mode in use. Rejects if the requested mode is unavailable. */
   readonly isolation: Promise<Isolation>;
   readonly #options: ExecOptions;
   readonly #user: ExecUser | null;
@@ -161,6 +152,7 @@ class ProgramExecutor implements ExecExecutor {
   readonly preflight: Executor['start'] = (assignment, hooks, resources) =>
     findPrograms(assignment, (shell) => this.start(shell, hooks, resources));
 
+  /** Kills all running programs. */
   readonly close = (): void => {
     for (const attempt of this.#running) attempt.kill();
     this.#launchers.close();

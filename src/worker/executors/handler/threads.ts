@@ -1,7 +1,7 @@
 /**
  * Runs handlers in worker threads. This is the main thread's side, and handler-thread.ts is the
- * other side. `ThreadPool` hands out threads, `HandlerThread` exchanges messages with one thread,
- * and `ThreadAttempt` is one attempt in a thread.
+ * other side. `HandlerThreads` hands out threads, `HandlerThread` exchanges messages with one
+ * thread, and `ThreadAttempt` is one attempt in a thread.
  */
 import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/tasks/error-text.js';
@@ -79,15 +79,6 @@ export type ThreadEvent =
    */
   | ({ readonly type: 'broken'; readonly epoch: number | null } & ErrorReport);
 
-export interface HandlerThreads extends Executor {
-  /** The module's handlers. Rejects if it cannot be loaded. */
-  readonly handlers: Promise<HandlerInfo>;
-  reserve(assignment: Assignment): Reservation;
-  /** Ends the threads that run nothing. Later attempts start new ones. */
-  endIdle(): void;
-  close(): void;
-}
-
 /**
  * The pause before starting another thread, after a thread has failed to load a module that other
  * threads have loaded.
@@ -115,10 +106,8 @@ type Grant = (thread: HandlerThread | Error) => void;
  * with its thread. An attempt begins only when it has reserved a thread that has loaded the module,
  * so the loading takes nothing from its timeout.
  */
-export const createHandlerThreads = (options: ThreadOptions): HandlerThreads =>
-  new ThreadPool(options);
-
-class ThreadPool implements HandlerThreads {
+export class HandlerThreads implements Executor {
+  /** The module's handlers. Rejects if it cannot be loaded. */
   readonly handlers: Promise<HandlerInfo>;
   readonly #options: ThreadOptions;
   readonly #threads = new Set<HandlerThread>();
@@ -212,6 +201,7 @@ class ThreadPool implements HandlerThreads {
     };
   }
 
+  /** Ends the threads that run nothing. Later attempts start new ones. */
   endIdle(): void {
     if (this.#waiting.size > 0) return;
     for (const thread of this.#threads) {

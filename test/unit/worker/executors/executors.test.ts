@@ -11,7 +11,7 @@ import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { type Logger, silentLogger } from '../../../../src/shared/logger.js';
 import { StoppedError } from '../../../../src/worker/executors/errors.js';
-import { createExecExecutor } from '../../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor } from '../../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../../src/worker/executors/executor.js';
 import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
 import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.js';
@@ -45,7 +45,7 @@ const sh = (script: string, env: Record<string, string> = {}): Assignment =>
 const hooks = (): ExecutorHooks => ({ progress() {}, output: new AttemptOutput() });
 
 function openExec(t: Test, environment?: { readonly [name: string]: string | undefined }) {
-  const executor = createExecExecutor({
+  const executor = new ExecExecutor({
     nodeId: 'node-9',
     clock: systemClock,
     logger: silentLogger,

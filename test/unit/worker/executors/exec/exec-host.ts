@@ -6,12 +6,12 @@
 import { RUN_OPTIONS } from '../../../../../src/model/task.js';
 import { systemClock } from '../../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../../src/shared/logger.js';
-import { createExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
 import type { Isolation } from '../../../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
 
 const [isolation, ...scripts] = process.argv.slice(2) as [Isolation, ...string[]];
-const executor = createExecExecutor({
+const executor = new ExecExecutor({
   nodeId: 'host',
   clock: systemClock,
   logger: silentLogger,

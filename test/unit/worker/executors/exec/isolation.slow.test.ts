@@ -12,10 +12,7 @@ import { RUN_OPTIONS } from '../../../../../src/model/task.js';
 import { systemClock } from '../../../../../src/shared/clock.js';
 import { type Logger, silentLogger } from '../../../../../src/shared/logger.js';
 import { createExecutors } from '../../../../../src/worker/create-executors.js';
-import {
-  createExecExecutor,
-  type ExecOptions,
-} from '../../../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor, type ExecOptions } from '../../../../../src/worker/executors/exec/exec.js';
 import { chooseExecUser } from '../../../../../src/worker/executors/exec/exec-user.js';
 import { ISOLATION_MODES } from '../../../../../src/worker/executors/exec/launcher.js';
 import { openLimits } from '../../../../../src/worker/executors/exec/limits.js';
@@ -42,7 +39,7 @@ const needsRoot = { skip: isRoot ? false : 'needs root' };
  * the isolation does not work here.
  */
 async function openShell(t: Test, options: Partial<ExecOptions>) {
-  const executor = createExecExecutor({
+  const executor = new ExecExecutor({
     nodeId: 'n',
     clock: systemClock,
     logger: silentLogger,

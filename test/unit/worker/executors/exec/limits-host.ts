@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../../../src/model/task.js';
 import { systemClock } from '../../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../../src/shared/logger.js';
-import { createExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
 import { CgroupLimits } from '../../../../../src/worker/executors/exec/limits.js';
 import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
 
@@ -16,7 +16,7 @@ const [memory, cpu] = process.argv
   .map((directory) => ({ version: 1, mount: directory, directory }) as const);
 if (memory === undefined || cpu === undefined) throw new Error('two directories are needed');
 
-const executor = createExecExecutor({
+const executor = new ExecExecutor({
   nodeId: 'n',
   clock: systemClock,
   logger: silentLogger,

@@ -14,7 +14,7 @@ import { pathToFileURL } from 'node:url';
 import { RUN_OPTIONS } from '../../../../../src/model/task.js';
 import { systemClock } from '../../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../../src/shared/logger.js';
-import { createExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
 import { CgroupLimits } from '../../../../../src/worker/executors/exec/limits.js';
 import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
 import {
@@ -167,7 +167,7 @@ slow.test('real control groups limit programs to the resources that they request
 
   for (const isolation of ['namespace', 'tree', 'group'] as const) {
     const limits = new CgroupLimits(systemClock, { cgroups });
-    const executor = createExecExecutor({
+    const executor = new ExecExecutor({
       nodeId: 'n',
       clock: systemClock,
       logger: silentLogger,

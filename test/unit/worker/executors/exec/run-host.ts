@@ -1,7 +1,7 @@
 import { RUN_OPTIONS } from '../../../../../src/model/task.js';
 import { systemClock } from '../../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../../src/shared/logger.js';
-import { createExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
 import { chooseExecUser } from '../../../../../src/worker/executors/exec/exec-user.js';
 import type { Isolation } from '../../../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
@@ -17,7 +17,7 @@ export interface HostedRun {
  * Prints the error or else the output of each run as JSON, or null if the isolation does not work.
  */
 const [isolation, user, runs] = process.argv.slice(2) as [Isolation, string, string];
-const executor = createExecExecutor({
+const executor = new ExecExecutor({
   nodeId: 'host',
   clock: systemClock,
   logger: silentLogger,

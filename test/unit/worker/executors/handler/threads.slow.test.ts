@@ -17,7 +17,7 @@ import type {
   ExecutionOutcome,
   RunningAttempt,
 } from '../../../../../src/worker/executors/executor.js';
-import { createHandlerThreads } from '../../../../../src/worker/executors/handler/threads.js';
+import { HandlerThreads } from '../../../../../src/worker/executors/handler/threads.js';
 import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
 import type { AttemptResources } from '../../../../../src/worker/resources/attempt-resources.js';
 import { Worker } from '../../../../../src/worker/worker.js';
@@ -29,7 +29,7 @@ const MODULE = new URL('./thread-handlers.js', import.meta.url);
 
 /** A pool of threads. `start` begins an attempt, and `run` also waits for its outcome. */
 function open(t: Test, threads: number, module = MODULE, clock: Clock = systemClock) {
-  const executor = createHandlerThreads({
+  const executor = new HandlerThreads({
     module,
     threads,
     clock,

@@ -11,8 +11,8 @@ import {
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
 import type { UnaryTransport } from '../protocol/transport.js';
-import { type Clock, systemClock } from '../shared/clock.js';
-import { type Random, systemRandom, uuidBytes } from '../shared/random.js';
+import { defer } from '../shared/deferred.js';
+import { uuidBytes } from '../shared/random.js';
 import type { ClientOptions } from './caller.js';
 import { checkOptions, type OptionNames } from './check-options.js';
 import { Client } from './client.js';
@@ -137,8 +137,6 @@ export class QuorateClient<
     (workflow, send) => this.#submitWorkflow(workflow, send),
   );
   readonly #ownTransport: UnaryTransport | null;
-  readonly #clock: Clock;
-  readonly #random: Random;
   readonly #handlers: HandlerMap | null;
   readonly #middleware: readonly ClientMiddleware[];
   readonly #groupOrder: GroupOrder;
@@ -163,8 +161,6 @@ export class QuorateClient<
       options.transport === undefined ? new SubmitTransport(options.token) : null;
     super({ ...options, transport: options.transport ?? (ownTransport as UnaryTransport) });
     this.#ownTransport = ownTransport;
-    this.#clock = options.clock ?? systemClock;
-    this.#random = options.random ?? systemRandom;
     this.#handlers = options.handlers ?? null;
     this.#middleware = middleware;
     this.#groupOrder = new GroupOrder(middleware.length > 0);
@@ -232,10 +228,9 @@ export class QuorateClient<
       }
 
       const previousQueued = lastQueued;
-      let startNext!: () => void;
-      lastQueued = new Promise((resolve) => {
-        startNext = () => resolve();
-      });
+      const { promise: queued, resolve } = defer();
+      const startNext = (): void => resolve();
+      lastQueued = queued;
 
       const submit = async (releaseGroup: () => void): Promise<SubmitResult> => {
         if (previousQueued !== undefined) await previousQueued;
@@ -333,10 +328,7 @@ export class QuorateClient<
     sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
     const { id = this.#newId() } = workflow;
-    let resolveSubmitted!: (response: Promise<SubmittedWorkflow>) => void;
-    const submitted = new Promise<SubmittedWorkflow>((resolve) => {
-      resolveSubmitted = resolve;
-    });
+    const { promise: submitted, resolve: resolveSubmitted } = defer<SubmittedWorkflow>();
     const draft: WorkflowDraft = { id, tasks: [], middlewareCalls: [], submitted };
 
     const collectAndSend = async (): Promise<SubmittedWorkflow> => {
@@ -445,15 +437,16 @@ export class QuorateClient<
 
   /** Returns a UUID v7. Each is larger than the previous one of this client. */
   #newId(): string {
-    const wallMs = Math.floor(this.#clock.wallMs());
+    const { clock, random } = this.caller.context;
+    const wallMs = Math.floor(clock.wallMs());
     if (wallMs > this.#lastIdAt) {
       this.#lastIdAt = wallMs;
       // Start in the lowest quarter of the range, so that the counter has room to grow.
-      this.#idSeq = this.#random.uint32() >>> 2;
+      this.#idSeq = random.uint32() >>> 2;
     } else {
       this.#idSeq++;
     }
-    return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
+    return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(random) });
   }
 }
 

@@ -10,16 +10,9 @@
 
 import type { ApplicationHosts } from '../model/services/addresses.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
-import { type Clock, pause } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import { jitter, type Random } from '../shared/random.js';
-import {
-  CALL_TIMEOUT_MS,
-  type CallFailure,
-  type ConnectionPort,
-  describeFailure,
-} from './connection/port.js';
-import type { Attempts } from './tasks/attempts.js';
+import { pause } from '../shared/clock.js';
+import { jitter } from '../shared/random.js';
+import { CALL_TIMEOUT_MS, type CallFailure, describeFailure } from './connection/port.js';
 import {
   type FinishedEpochs,
   isOlder,
@@ -28,20 +21,11 @@ import {
   type StateUpdate,
   type StateVersion,
 } from './tasks/reconcile.js';
-import type { ReportsEnd } from './tasks/report-sender.js';
-import type { Outbox } from './tasks/reports.js';
+import type { ReportSenderOptions, ReportsEnd } from './tasks/report-sender.js';
 import type { Volumes } from './volumes/volumes.js';
 
-/** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
-export interface AssignmentReaderOptions {
-  readonly nodeId: string;
-  readonly connection: ConnectionPort;
-  readonly attempts: Attempts;
-  readonly outbox: Outbox;
+export interface AssignmentReaderOptions extends Omit<ReportSenderOptions, 'volumes'> {
   readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned'>;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
   /**
    * Called before the attempts in the same update start. `isComplete` is true if `hosts` is the
    * complete list, and false if it holds only changes.

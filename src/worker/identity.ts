@@ -7,7 +7,7 @@ import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
 import { isId } from '../model/ids.js';
 import { type Random, uuidBytes } from '../shared/random.js';
-import { tryReadFile } from '../shared/try-read.js';
+import { tryParseObject, tryReadFile } from '../shared/try-read.js';
 import {
   type ClusterSearch,
   getVolumesDirectory,
@@ -200,11 +200,7 @@ export const readNodeId = (directory: string): string | null =>
 
 /** Returns null if there is no valid identity. */
 function read(path: string): IdentityFile | null {
-  try {
-    const { key, nodeId } = JSON.parse(tryReadFile(path) ?? '{}') as Partial<IdentityFile>;
-    const isUuid = typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key);
-    return isUuid && typeof nodeId === 'string' ? { key, nodeId } : null;
-  } catch {
-    return null;
-  }
+  const { key, nodeId } = tryParseObject<IdentityFile>(tryReadFile(path)) ?? {};
+  const isUuid = typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key);
+  return isUuid && typeof nodeId === 'string' ? { key, nodeId } : null;
 }

@@ -1,8 +1,9 @@
 /* What all parts of a backup or a restore share on the worker, and how they call the leader. */
 
+import { isRequestAtFault } from '../../client/transport/response.js';
 import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
 import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
-import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
+import { QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { type Clock, pause } from '../../shared/clock.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
@@ -96,9 +97,7 @@ export async function takeStep<Step extends VolumeStep>(
     if (result.kind !== 'rejected') continue;
 
     const { code, detail } = result.problem;
-    // From 429 upwards, a status usually means an overload or a change of leader, which will pass.
-    const isRefusal = API_ERRORS[code]?.status < 429;
-    if (isRefusal || code.startsWith('store') || code === 'internal')
+    if (isRequestAtFault(code) || code.startsWith('store') || code === 'internal')
       throw new QuorateError(code, detail);
   }
 }

@@ -21,9 +21,9 @@
 import { MAX_PREFETCH_WAIT_MS, type RunTime } from '../../model/tasks/prefetch.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { Clock, Timer } from '../../shared/clock.js';
-import type { ConnectionPort } from '../connection/port.js';
+import type { ConnectionPort, ReportedItem } from '../connection/port.js';
 import type { Attempt } from './attempt.js';
-import type { Outbox, OutcomeItem, PendingReport } from './reports.js';
+import type { Outbox, OutcomeItem } from './reports.js';
 
 /** After an attempt has waited too long, the worker asks for no prefetched tasks for this long. */
 const COOLDOWN_MS = 1000;
@@ -56,7 +56,7 @@ export class PrefetchedAttempts {
    * The successes since the last report, each with its last progress. `claim` passes them to the
    * thread that holds the connections, which reports them if the next handler blocks this thread.
    */
-  #unsentSuccesses: PendingReport[] = [];
+  #unsentSuccesses: ReportedItem[] = [];
   /**
    * The epoch of the last attempt that has put its queue or group on hold, or has waited too long.
    * New prefetched attempts are refused until the cluster has acknowledged that attempt's outcome.

@@ -3,12 +3,17 @@ import type { RequestResult } from '../../protocol/transport.js';
 import { type Clock, pause, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { jitter, type Random } from '../../shared/random.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort, describeFailure } from '../connection/port.js';
+import {
+  CALL_TIMEOUT_MS,
+  type ConnectionPort,
+  describeFailure,
+  type ReportedItem,
+} from '../connection/port.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempts } from './attempts.js';
 import type { FinishedEpochs } from './reconcile.js';
-import { isProgress, type Outbox, type PendingReport } from './reports.js';
+import { isProgress, type Outbox } from './reports.js';
 
 /** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
 export interface ReportSenderOptions {
@@ -120,13 +125,13 @@ export class ReportSender {
   }
 
   /** A report also carries the new write counters of volumes, and the run times of handlers. */
-  #createBody(session: RegisterResponse['session'], items: PendingReport[]) {
+  #createBody(session: RegisterResponse['session'], items: ReportedItem[]) {
     const volumes = this.#options.volumes.generations.listUnreported();
     const runTimes = this.#options.attempts.prefetched.takeRunTimes();
     return { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
   }
 
-  #onResponse(items: readonly PendingReport[], response: ReportsResponse): void {
+  #onResponse(items: readonly ReportedItem[], response: ReportsResponse): void {
     const { verdicts, revision } = response;
     const { attempts, outbox, logger } = this.#options;
     this.#stats.reports++;
@@ -135,7 +140,7 @@ export class ReportSender {
     outbox.acknowledge(response);
 
     for (let index = 0; index < items.length; index++) {
-      const { taskId, epoch, state } = items[index] as PendingReport;
+      const { taskId, epoch, state } = items[index] as ReportedItem;
       const verdict = verdicts[index];
       if (state !== 'running') this.#finishedEpochs.add(epoch, revision);
       // These two verdicts mean that the cluster no longer counts the attempt.
@@ -153,7 +158,7 @@ export class ReportSender {
   /** Returns why reports to this manager must end, or null if the report can be sent again. */
   #onFailure(
     leader: string,
-    items: readonly PendingReport[],
+    items: readonly ReportedItem[],
     result: RequestResult<'reportNode'>,
   ): ReportsEnd | null {
     const { connection, logger } = this.#options;
@@ -195,7 +200,7 @@ export class ReportSender {
    * Keeps an item that the managers always reject from blocking the other items. Reports are halved
    * until the item is sent alone.
    */
-  #isolateRejected(items: readonly PendingReport[], detail: string): void {
+  #isolateRejected(items: readonly ReportedItem[], detail: string): void {
     const [first] = items;
     if (items.length > 1) this.#maxItems = Math.max(1, items.length >> 1);
     else if (first !== undefined) this.#replaceOrDrop(first, detail);
@@ -205,7 +210,7 @@ export class ReportSender {
    * Replaces a rejected outcome by a plain failure, which is dropped if it is rejected too. Any
    * other rejected item is dropped at once.
    */
-  #replaceOrDrop(item: PendingReport, detail: string): void {
+  #replaceOrDrop(item: ReportedItem, detail: string): void {
     const { outbox, logger } = this.#options;
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });

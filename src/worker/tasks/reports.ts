@@ -3,25 +3,25 @@ import type { ReportVerdict } from '../../model/command.js';
 import type { InstanceStatus } from '../../model/service.js';
 import type { HistoryWrite } from '../../model/steps/history.js';
 import type { Progress } from '../../model/task.js';
-import type { ChildRequest, ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
+import type { ChildRequest, ReportsResponse } from '../../protocol/schemas/workers.js';
+import type { ReportedItem } from '../connection/port.js';
 import type { ReportedResult, WriteResult } from '../executors/executor.js';
 
-export type PendingReport = ReportsBody['items'][number];
-export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;
+export type OutcomeItem = Exclude<ReportedItem, { readonly state: 'running' }>;
 
 /** Receives the state of the task after the cluster has accepted an outcome. */
 export type OnDecided = (state: 'succeeded' | 'pending' | 'failed' | 'cancelled') => void;
 
 interface Entry {
-  readonly item: PendingReport;
+  readonly item: ReportedItem;
   readonly bytes: number;
   readonly onDecided?: OnDecided | null;
   /** Set for a write to a history. Each write has its own negative key, so it is never replaced. */
   readonly write?: { readonly key: number; resolve(result: WriteResult): void };
 }
 
-const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
-export const isProgress = (item: PendingReport): boolean =>
+const isOutcome = (item: ReportedItem): item is OutcomeItem => item.state !== 'running';
+export const isProgress = (item: ReportedItem): boolean =>
   item.state === 'running' && item.progress != null;
 /** The approximate size of a `running` item as JSON, without its progress or other content. */
 const RUNNING_BYTES = 150;
@@ -100,7 +100,7 @@ export class Outbox {
   }
 
   /** Returns the report of an attempt's progress if that report has not been sent yet, or null. */
-  findProgress(epoch: number): PendingReport | null {
+  findProgress(epoch: number): ReportedItem | null {
     return this.#pending.get(toProgressKey(epoch))?.item ?? null;
   }
 
@@ -177,8 +177,8 @@ export class Outbox {
   }
 
   /** Returns the oldest items. They are in flight until `acknowledge` or `requeue`. */
-  take(maxItems: number, maxBytes: number): PendingReport[] {
-    const items: PendingReport[] = [];
+  take(maxItems: number, maxBytes: number): ReportedItem[] {
+    const items: ReportedItem[] = [];
     let bytes = 0;
     for (const [key, entry] of this.#pending) {
       bytes += entry.bytes;

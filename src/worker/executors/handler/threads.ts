@@ -3,6 +3,7 @@
  * other side. `HandlerThreads` hands out threads, `HandlerThread` exchanges messages with one
  * thread, and `ThreadAttempt` is one attempt in a thread.
  */
+
 import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/tasks/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -30,6 +31,7 @@ import {
   withOutput,
 } from '../executor.js';
 import type { HandlerInfo } from './describe.js';
+import { GracePeriod } from './grace-period.js';
 import { listNodeFlags } from './register-tsx.js';
 import { killPrograms, listChildren } from './thread-programs.js';
 
@@ -454,13 +456,10 @@ class ThreadAttempt implements RunningAttempt {
   readonly #done = defer<ExecutionOutcome>();
   readonly done = this.#done.promise;
   readonly #thread: HandlerThread;
-  readonly #clock: Clock;
+  readonly #grace: GracePeriod;
   readonly #logger: Logger;
   #finished = false;
   #stopReason: StopReason | null = null;
-  /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
-  #killAt = Number.POSITIVE_INFINITY;
-  #timer: Timer | null = null;
 
   constructor(
     thread: HandlerThread,
@@ -472,7 +471,7 @@ class ThreadAttempt implements RunningAttempt {
     this.#thread = thread;
     this.assignment = assignment;
     this.hooks = hooks;
-    this.#clock = clock;
+    this.#grace = new GracePeriod(clock);
     this.#logger = logger;
   }
 
@@ -486,12 +485,7 @@ class ThreadAttempt implements RunningAttempt {
       thread.send({ type: 'stop', reason, isWorkerClosing });
     }
 
-    const killAt = this.#clock.nowMs() + graceMs;
-    if (killAt >= this.#killAt) return;
-
-    this.#killAt = killAt;
-    this.#timer?.cancel();
-    this.#timer = this.#clock.after(graceMs, () => {
+    this.#grace.endWithin(graceMs, () => {
       this.#logger.log(
         'warn',
         'a handler did not stop within its stop timeout: terminating its thread',
@@ -520,7 +514,7 @@ class ThreadAttempt implements RunningAttempt {
 
   end(outcome: ExecutionOutcome): void {
     this.#finished = true;
-    this.#timer?.cancel();
+    this.#grace.cancel();
     this.#done.resolve(withOutput(outcome, this.hooks.output));
   }
 }

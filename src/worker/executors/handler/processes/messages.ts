@@ -1,7 +1,9 @@
 /**
  * Reads and writes the lines of docs/reference/handler-protocol.md. A process can send anything.
  */
+
 import { types } from 'node:util';
+import { isFields } from '../../../../client/short-forms.js';
 import { isId } from '../../../../model/ids.js';
 import type { StackFrame } from '../../../../model/task.js';
 import { formatStack } from '../../../../model/tasks/error-text.js';
@@ -32,9 +34,6 @@ export const protocolError = (what: string): Error =>
     'protocolError',
     `the handler's process sent ${what}: see docs/reference/handler-protocol.md`,
   );
-
-const isObject = (value: unknown): value is Message =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
 
 /** Splits bytes into messages, and holds at most one line. */
 export class MessageReader {
@@ -70,7 +69,7 @@ function parseLine(line: Buffer): Message {
   } catch {
     throw protocolError(`a line of ${line.length} bytes that is not JSON in UTF-8`);
   }
-  if (isObject(message) && typeof message['type'] === 'string') return message;
+  if (isFields(message) && typeof message['type'] === 'string') return message;
   throw protocolError('a line that is not an object with a "type"');
 }
 
@@ -108,7 +107,7 @@ export function parseReady({ type, handlers, concurrency, batches, slots = 1 }: 
   if (!isWholeNumber || slots < 1 || slots > MAX_SLOTS)
     throw protocolError(`a "ready" whose "slots" are not a whole number from 1 to ${MAX_SLOTS}`);
 
-  const limits = isObject(concurrency) ? concurrency : {};
+  const limits = isFields(concurrency) ? concurrency : {};
   for (const [name, max] of Object.entries(limits)) {
     if (!Number.isInteger(max) || (max as number) < 1)
       throw new Error(
@@ -121,7 +120,7 @@ export function parseReady({ type, handlers, concurrency, batches, slots = 1 }: 
     concurrency: limits as never,
     schemas: {},
     slots,
-    batches: parseBatches(isObject(batches) ? batches : {}),
+    batches: parseBatches(isFields(batches) ? batches : {}),
   };
 }
 
@@ -139,7 +138,7 @@ function parseBatches(batches: Message): Ready['batches'] {
 
 /** What a handler in TypeScript would have thrown, for an `error` or a `postpone`. */
 export function parseFailure({ type, error, nonRetryable, delay, queue, group }: Message): unknown {
-  const hasMessage = isObject(error) && typeof error['message'] === 'string';
+  const hasMessage = isFields(error) && typeof error['message'] === 'string';
   if (type === 'error' && !hasMessage)
     throw protocolError('an "error" whose field "error" is not an object with a "message"');
 
@@ -154,7 +153,7 @@ export function parseFailure({ type, error, nonRetryable, delay, queue, group }:
 }
 
 const listObjects = (list: unknown): Message[] =>
-  Array.isArray(list) ? list.filter(isObject) : [];
+  Array.isArray(list) ? list.filter(isFields) : [];
 
 /** Fills `error` with the fields that a process has sent, and with up to `causes` nested causes. */
 function toError(fields: Message, causes: number, error = new Error()): Error {
@@ -164,7 +163,7 @@ function toError(fields: Message, causes: number, error = new Error()): Error {
   error.stack = formatStack(`${error.name}: ${error.message}`, foreignFrames.get(error));
 
   if (causes === 0) return error;
-  if (isObject(cause)) error.cause = toError(cause, causes - 1);
+  if (isFields(cause)) error.cause = toError(cause, causes - 1);
   // `members` are the errors in a group, such as Python's ExceptionGroup. Their causes are dropped.
   const keptMembers = listObjects(members).slice(0, MAX_CAUSES);
   if (keptMembers.length === 0) return error;

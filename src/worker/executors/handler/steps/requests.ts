@@ -1,8 +1,10 @@
 /** Checks and encodes what a handler passes to its steps and waits. Every error fails the task. */
+
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkName as checkKnownName } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
+import { isFields } from '../../../../client/short-forms.js';
 import { checkJsonInput } from '../../../../client/tasks/check-input.js';
 import { REQUEST_ROWS } from '../../../../model/options/task.js';
 import {
@@ -120,8 +122,7 @@ export function fingerprintChildren(tasks: readonly ChildTask[]): string | undef
 
 /** A replacer for `JSON.stringify` that makes the order of keys irrelevant. */
 function sortKeys(_key: string, value: unknown): unknown {
-  const isObject = typeof value === 'object' && value !== null && !Array.isArray(value);
-  if (!isObject) return value;
+  if (!isFields(value)) return value;
   return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 

@@ -31,7 +31,7 @@ import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/w
 import { expandTask, isFields } from './short-forms.js';
 import { checkJsonInput } from './tasks/check-input.js';
 import { GroupOrder, getOrderKey } from './tasks/group-order.js';
-import { getGiveUpOptions } from './tasks/shared-task.js';
+import { mayCancel } from './tasks/shared-task.js';
 import type { WaitOptions } from './tasks/wait.js';
 import { SubmitTransport } from './transport/submit-socket.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
@@ -291,11 +291,10 @@ export class QuorateClient<
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
-      const giveUp = getGiveUpOptions(request, submitted);
-      if (signal?.aborted === true && giveUp !== null) {
+      if (signal?.aborted === true && mayCancel(request, submitted)) {
         const reason = 'the caller does not wait for the result any more';
         // The caller gets the reason of its abort, even if the task cannot be cancelled.
-        await this.cancel(id, { reason, ...giveUp }).catch(() => {});
+        await this.cancel(id, { reason, unlessJoined: true }).catch(() => {});
       }
       throw error;
     }

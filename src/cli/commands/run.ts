@@ -8,7 +8,7 @@
 import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { getGiveUpOptions, getSuccessor } from '../../client/tasks/shared-task.js';
+import { getSuccessor, mayCancel } from '../../client/tasks/shared-task.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
@@ -168,7 +168,7 @@ class ForegroundRun {
     this.#id = submitted.id;
     this.#report(`${submitted.id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
     // This decides whether Ctrl-C may cancel the task, which other callers may be waiting for too.
-    interruption.onSubmitted(getGiveUpOptions(this.#request, submitted));
+    interruption.onSubmitted(mayCancel(this.#request, submitted));
   }
 
   /** Follows a workflow or array to its end, and resolves with the exit code. */

@@ -6,19 +6,14 @@
 
 import type { SubmitResult, TaskRequest, TaskView } from '../../protocol/schemas/tasks.js';
 
-/** The options with which a caller who gives up cancels its task. */
-export interface GiveUpOptions {
-  readonly unlessJoined: true;
-}
-
-/** Says how a caller who gives up may cancel its task. Returns null if the task must go on. */
-export function getGiveUpOptions(
+/** Whether a caller who gives up may cancel its task. It must then pass `unlessJoined`. */
+export function mayCancel(
   { unique }: Pick<TaskRequest, 'unique'>,
   { isCreator }: Pick<SubmitResult, 'isCreator'>,
-): GiveUpOptions | null {
+): boolean {
   // A `coalesce` task must go on, because it also does the work of the tasks that it has replaced.
-  if (typeof unique === 'object' && unique?.onConflict === 'coalesce') return null;
-  return isCreator ? { unlessJoined: true } : null;
+  if (typeof unique === 'object' && unique?.onConflict === 'coalesce') return false;
+  return Boolean(isCreator);
 }
 
 /** If this task was replaced by coalescing, returns the id of its replacement. Otherwise null. */

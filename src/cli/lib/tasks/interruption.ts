@@ -11,7 +11,6 @@
  * - The cancel fails, or the task has not ended some time after its stop timeout.
  */
 import type { Client } from '../../../client/client.js';
-import type { GiveUpOptions } from '../../../client/tasks/shared-task.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { systemClock, type Timer } from '../../../shared/clock.js';
@@ -38,7 +37,6 @@ export class Interruption {
   readonly #isDuplicate = createDuplicateCheck();
   #phase: Phase = 'submitting';
   #isCancelRequested = false;
-  #cancelOptions: GiveUpOptions | null = null;
   #leaveTimer: Timer | null = null;
 
   /** Listens for interrupts (SIGINT and SIGTERM) until `stop` is called. */
@@ -54,10 +52,9 @@ export class Interruption {
     this.aborted.catch(() => {});
   }
 
-  /** `cancelOptions` is null if the task must go on, because other callers need it too. */
-  onSubmitted(cancelOptions: GiveUpOptions | null): void {
-    this.#phase = cancelOptions === null ? 'shared' : 'cancellable';
-    this.#cancelOptions = cancelOptions;
+  /** `mayCancel` is false if the task must go on, because other callers need it too. */
+  onSubmitted(mayCancel: boolean): void {
+    this.#phase = mayCancel ? 'cancellable' : 'shared';
     if (!this.#isCancelRequested) return;
 
     if (this.#phase === 'shared') this.#leave.abort();
@@ -84,7 +81,7 @@ export class Interruption {
   };
 
   #cancel(): void {
-    const options = { reason: 'cancelled from the command line', ...this.#cancelOptions };
+    const options = { reason: 'cancelled from the command line', unlessJoined: true };
     this.#client.cancel(this.#taskId, options).then(
       (task) => this.#onCancelAnswered(task),
       (error: unknown) => this.#onCancelFailed(error),
@@ -96,7 +93,7 @@ export class Interruption {
 
     // With `unlessJoined`, the leader spares a task that another caller has submitted since.
     const goesOn = task.finishedAt === null && !task.cancelRequested;
-    if (goesOn && this.#cancelOptions?.unlessJoined) {
+    if (goesOn) {
       this.#report(`${this.#taskId} is not cancelled, because another caller has submitted it too`);
       this.#leave.abort();
       return;

@@ -171,17 +171,8 @@ export class WorkerLifecycle {
 
   /** Starts the metrics server. Rejects if the worker cannot listen on the address. */
   async #serveMetrics(listen: Endpoint): Promise<void> {
-    const { parts } = this;
     const { serveMetrics } = await import('./metrics.js');
-    parts.metrics = await serveMetrics({
-      listen,
-      attempts: parts.attempts,
-      logs: parts.logs,
-      meter: parts.meter,
-      session: parts.session,
-      getSlots: () => parts.capacity.slots,
-      listHandlers: () => parts.offered.capabilities.handlers,
-    });
+    this.parts.metrics = await serveMetrics(listen, this.parts);
   }
 
   async #shutDown(

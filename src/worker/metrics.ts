@@ -5,19 +5,21 @@ import { hostname } from 'node:os';
 import { Histogram, TASK_BUCKETS } from '../metrics/histogram.js';
 import { MAX_HANDLERS } from '../metrics/named-series.js';
 import { MetricsPage, type Sample } from '../metrics/page.js';
+import type { Resources } from '../model/task.js';
 import { problem } from '../protocol/errors.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import { packageVersion } from '../shared/package.js';
+import type { OfferedHandlers } from './offered-handlers.js';
 import type { WorkerSession } from './session.js';
 import { addTaskMetrics } from './task-metrics.js';
 import type { Attempts } from './tasks/attempts.js';
 import type { TaskLogs } from './tasks/logs.js';
 import type { MeasuredAttempt, TaskMeter } from './tasks/meter.js';
 
-export interface WorkerMetricsOptions {
-  readonly listen: Endpoint;
-  readonly getSlots: () => number;
-  readonly listHandlers: () => readonly string[];
+/** The parts of a worker (wiring.ts) from which the metrics are read at each scrape. */
+interface MeasuredParts {
+  readonly capacity: Resources;
+  readonly offered: OfferedHandlers;
   readonly attempts: Attempts;
   readonly logs: TaskLogs;
   readonly meter: TaskMeter;
@@ -35,15 +37,15 @@ const MAX_CONNECTIONS = 100;
 const ALL_ADDRESSES = ['0.0.0.0', '::'];
 
 /** Serves `/metrics`, `/healthz` and `/readyz`. Rejects if it cannot listen on the address. */
-export async function serveMetrics(options: WorkerMetricsOptions): Promise<MetricsServer> {
-  const { listen, session } = options;
-  const page = createPage(options);
+export async function serveMetrics(listen: Endpoint, parts: MeasuredParts): Promise<MetricsServer> {
+  const { meter, session } = parts;
+  const page = createPage(parts);
   let measured: readonly MeasuredAttempt[] = [];
   addTaskMetrics(page, () => measured);
 
   const handle = async (path: string | undefined, response: ServerResponse): Promise<void> => {
     if (path === '/metrics') {
-      measured = await options.meter.measure();
+      measured = await meter.measure();
       response.setHeader('content-type', page.contentType).end(await page.scrape());
     } else if (path === '/healthz') {
       send(response, 200, { status: 'ok' });
@@ -106,15 +108,15 @@ function toListenError({ host, port }: Endpoint, cause: NodeJS.ErrnoException): 
   return Object.assign(new Error(message, { cause }), { code });
 }
 
-function createPage(options: WorkerMetricsOptions): MetricsPage {
-  const { attempts, logs, session, getSlots, listHandlers } = options;
+function createPage(parts: MeasuredParts): MetricsPage {
+  const { attempts, logs, session, offered } = parts;
   const page = new MetricsPage(packageVersion());
   const { counter, gauge } = page;
 
   gauge('worker_registered', '1 while this worker is registered with a leader', () =>
     session.isRegistered ? 1 : 0,
   );
-  gauge('worker_slots', 'How many tasks this worker can run at once', getSlots);
+  gauge('worker_slots', 'How many tasks this worker can run at once', () => parts.capacity.slots);
   gauge('worker_running', 'Attempts that are running on this worker', () => attempts.size);
 
   counter(
@@ -123,7 +125,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     ['handler', 'outcome'],
     () => {
       // Show zeros for what has not run yet. null stands for programs and containers.
-      attempts.counts.jobOutcomes.declare([null, ...listHandlers()]);
+      attempts.counts.jobOutcomes.declare([null, ...offered.capabilities.handlers]);
       return [...attempts.counts.jobOutcomes.byName].flatMap(([handler, counts]) =>
         Object.entries(counts).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
       );
@@ -136,7 +138,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     'handler',
     MAX_HANDLERS,
   );
-  page.register(attempts.counts.runSeconds, () => [null, ...listHandlers()]);
+  page.register(attempts.counts.runSeconds, () => [null, ...offered.capabilities.handlers]);
 
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter(

@@ -108,7 +108,6 @@ export class RunningAgent<Worker extends AgentWorker> {
       transferList: embedded === null ? [] : [embedded.calls, embedded.connections.port],
       // The application's flags, such as a loader for TypeScript, are not meant for the thread.
       execArgv: [],
-      env: { ...process.env, NODE_OPTIONS: removeImports(process.env['NODE_OPTIONS'] ?? '') },
       name: 'quorate-manager',
       resourceLimits: prepareThreadHeap(),
     });
@@ -306,10 +305,3 @@ export class RunningAgent<Worker extends AgentWorker> {
     );
   }
 }
-
-/**
- * A module that the application preloads may open a port, which would fail in a second thread. The
- * other options stay, because Yarn's Plug'n'Play needs its `--require` to find the thread's files.
- */
-const removeImports = (nodeOptions: string): string =>
-  nodeOptions.replace(/(?<!\S)--import[=\s]+("[^"]*"|\S+)/g, '');

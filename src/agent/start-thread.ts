@@ -29,5 +29,20 @@ export function startManagerThread(options: WorkerOptions): Thread {
   // The storage's native addon must not be unloaded when the thread ends.
   holdAddon();
   const file = `manager-thread${extname(import.meta.filename)}`;
-  return new Thread(join(import.meta.dirname, file), options);
+  const path = join(import.meta.dirname, file);
+
+  const env = { ...process.env, NODE_OPTIONS: removeImports(process.env['NODE_OPTIONS'] ?? '') };
+  try {
+    return new Thread(path, { ...options, env });
+  } catch {
+    // Node.js refuses a changed NODE_OPTIONS that has a flag for the process, like --use-openssl-ca.
+    return new Thread(path, options);
+  }
 }
+
+/**
+ * A module that the application preloads may open a port, which would fail in a second thread. The
+ * other options stay, because Yarn's Plug'n'Play needs its `--require` to find the thread's files.
+ */
+const removeImports = (nodeOptions: string): string =>
+  nodeOptions.replace(/(?<!\S)--import[=\s]+("[^"]*"|\S+)/g, '');

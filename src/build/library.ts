@@ -96,7 +96,7 @@ const REPLACED: Record<string, string> = {
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
     const assets = {${THREAD_LOADERS.join(',')}};
-    // With \`eval\`, Node.js skips the modules of --import. Handlers need those, as for TypeScript.
+    // With \`eval\`, Node.js skips the modules of --import. Handlers may need those, as for TypeScript.
     export const startThread = (path, options) => {
       if (!options.loadsImports) return new Worker(assets[path](), { ...options, eval: true });
       const url = new URL('data:text/javascript,' + encodeURIComponent(assets[path]()));

@@ -16,6 +16,7 @@ import { isAlive, readProcessKey } from '../../../src/worker/resources/processes
 import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { NEEDS_LINUX } from '../../support/linux.js';
+import { packageRoot } from '../../support/package-root.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
 
 t.setTimeout(0);
@@ -261,19 +262,53 @@ t.test('a thread that is ended spares the daemons of earlier attempts', NEEDS_LI
   t.same(listAlive(), pids.slice(0, 2));
 });
 
-t.test('threads load the modules of --import, unless such a module fails there', async (t) => {
-  const cases = [
-    { code: '', isPreloaded: true },
-    // A thread may not change the directory.
-    { code: 'process.chdir(".")', isPreloaded: false },
-    { code: 'process.getBuiltinModule("net").createServer().listen("socket")', isPreloaded: false },
-  ];
-  for (const { code, isPreloaded } of cases) {
-    const node = [process.execPath, `--import=data:text/javascript,globalThis.preloaded=1;${code}`];
-    const worker = [CLI, 'worker', '--handlers', APP, '--threads', '1', '--data-dir', 'data'];
-    const { client, app } = await start(t, [...node, ...worker], /is registered/);
+/** The command of a worker with one thread, whose module of `--import` runs this code. */
+const withPreload = (code: string, module = APP): string[] => [
+  process.execPath,
+  `--import=data:text/javascript,globalThis.preloaded=1;${code}`,
+  ...[CLI, 'worker', '--handlers', module, '--threads', '1', '--data-dir', 'data'],
+];
+const OPEN_PORT = 'process.getBuiltinModule("net").createServer().listen("socket")';
 
-    t.same(await client.run('describeThread'), { script: 'string', isPreloaded });
-    t.equal(app.getOutput().includes('isMainThread'), !isPreloaded);
+t.test('a module of --import runs only once if the handlers do not need it', async (t) => {
+  const codes = [
+    '',
+    // A thread may not change the directory.
+    'process.chdir(".")',
+    OPEN_PORT,
+    `${OPEN_PORT}.on("error", () => process.exit(1))`,
+  ];
+  for (const code of codes) {
+    const { client } = await start(t, withPreload(code), /is registered/);
+
+    t.same(await client.run('describeThread'), { script: 'string', isPreloaded: false }, code);
   }
+});
+
+t.test('threads load the modules of --import if the handlers need them', async (t) => {
+  const module = join(temporary(t), 'handlers.mjs');
+  writeFileSync(module, `preloaded;\nexport { default } from '${pathToFileURL(APP)}';`);
+
+  const { client } = await start(t, withPreload('', module), /is registered/);
+  t.same(await client.run('describeThread'), { script: 'string', isPreloaded: true });
+
+  await start(t, withPreload(OPEN_PORT, module), /preloaded is not defined.*--import.*EADDRINUSE/);
+});
+
+t.test("an agent's manager skips the --import of NODE_OPTIONS if it can", async (t) => {
+  const script = `import { startAgent } from '${pathToFileURL(join(packageRoot(), 'dist/lib/agent.js'))}';
+    await startAgent({ dataDir: 'data', handlers: { idle() {} } });
+    console.log('started');`;
+  const file = join(temporary(t), 'app.mjs');
+  writeFileSync(file, script);
+  const startAgent = async (NODE_OPTIONS: string) => {
+    const app = startApp(t, [process.execPath, file], { NODE_OPTIONS });
+    await app.untilPrinted(/^started$/m);
+    return app.getOutput();
+  };
+  const code = 'process.getBuiltinModule("fs").writeSync(1, "preloaded\\n")';
+  const preload = `--import=data:text/javascript,${encodeURIComponent(code)}`;
+
+  t.same((await startAgent(preload)).match(/preloaded/g), ['preloaded']);
+  t.match(await startAgent(`${preload} --use-openssl-ca`), /started/);
 });

@@ -81,7 +81,7 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
 
 /**
  * A module of `--import` learns that its port is taken only after it has looked up its host. That
- * error must end this thread before the thread is ready, so that the pool can skip the module.
+ * error must end this thread before the thread is ready, so that the worker does not start.
  */
 async function untilPortsAreOpen(): Promise<void> {
   do await sleep(systemClock, 1);
@@ -92,7 +92,7 @@ async function serve(): Promise<void> {
   if (listNodeFlags().includes('--import')) await untilPortsAreOpen();
 
   const module = workerData as string;
-  registerTsxInThread(module);
+  await registerTsxInThread(module);
   const handlers = await loadHandlers(new URL(module));
   const executor = createHandlerExecutor({
     handlers,

@@ -12,8 +12,8 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
     loaded = (await import(module.href)) as typeof loaded;
   } catch (error) {
     const message = safeString(error instanceof Error ? error.message : error);
-    // In the bundle, the URL of a handler thread contains all of that thread's code.
-    const reason = message.replace(/ imported from data:\S+/, '');
+    // In the bundle, a handler thread has no file, and its URL may contain all of its code.
+    const reason = message.replace(/ imported from (data:\S+|.*\[worker eval\])/, '');
     throw new Error(`could not be loaded: ${reason}${formatHint(error, module)}`, { cause: error });
   }
 

@@ -7,15 +7,18 @@ const isAtLeast = (version: string): boolean =>
 export const listNodeFlags = (): string =>
   [...process.execArgv, process.env['NODE_OPTIONS']].join(' ');
 
-/** On older releases of Node.js, `--import tsx` takes effect only in the main thread. */
-export function registerTsxInThread(handlerModule: string): void {
-  const usesTsx = /--import[= ](\S*\/)?tsx(\/|\s|$)/.test(listNodeFlags());
-  const registersItself = isAtLeast('24.11.1') || (isAtLeast('22.22.3') && !isAtLeast('23'));
-  if (!usesTsx || registersItself) return;
+/** Gives a thread the tsx of `--import tsx`, without the other modules of `--import`. */
+export async function registerTsxInThread(handlerModule: string): Promise<void> {
+  if (!/--import[= ](\S*\/)?tsx(\/|\s|$)/.test(listNodeFlags())) return;
 
+  const locate = (name: string): URL => pathToFileURL(createRequire(handlerModule).resolve(name));
   try {
-    const hooks = pathToFileURL(createRequire(handlerModule).resolve('tsx/esm'));
-    process.getBuiltinModule('node:module').register(hooks, { data: {} });
+    await import(locate('tsx').href);
+
+    // On older releases of Node.js, tsx registers its hooks for `import` only in the main thread.
+    const registersItself = isAtLeast('24.11.1') || (isAtLeast('22.22.3') && !isAtLeast('23'));
+    if (!registersItself)
+      process.getBuiltinModule('node:module').register(locate('tsx/esm'), { data: {} });
   } catch {
     // The project has no tsx of its own, as under `npx tsx`. Its handlers may not need tsx.
   }

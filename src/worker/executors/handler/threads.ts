@@ -119,28 +119,29 @@ export class HandlerThreads implements Executor {
   #loadLimitMs: number | null = null;
   #reloadPause: Timer | null = null;
   #isClosed = false;
-  /** Whether the process has modules of `--import`, which new threads should load too. */
-  #loadsImports = listNodeFlags().includes('--import');
+  /** Whether new threads load the modules of `--import`. */
+  #loadsImports = false;
 
   constructor(options: ThreadOptions) {
     this.#options = options;
     this.handlers = this.#loadFirstThread();
   }
 
-  /** A module of `--import` may work only in the main thread, as when it opens a port. */
+  /**
+   * A module of `--import` may be meant to run only once, as when it opens a port. So the threads
+   * load those modules only if the handlers need them, as they need a loader for TypeScript.
+   */
   async #loadFirstThread(): Promise<HandlerInfo> {
-    const thread = this.#addThread();
     try {
-      return await thread.handlers;
+      return await this.#addThread().handlers;
     } catch (error) {
-      if (!this.#loadsImports || thread.crash === null || this.#isClosed) throw error;
-      this.#options.logger.log(
-        'warn',
-        'a module of --import seems to fail in a thread, so the threads skip all such modules: let that module check isMainThread',
-        { error: thread.crash },
-      );
-      this.#loadsImports = false;
-      return this.#addThread().handlers;
+      if (!listNodeFlags().includes('--import') || this.#isClosed) throw error;
+
+      this.#loadsImports = true;
+      return this.#addThread().handlers.catch(({ message }: Error) => {
+        const first = (error as Error).message;
+        throw message === first ? error : new Error(`${first} (and with --import: ${message})`);
+      });
     }
   }
 
@@ -302,8 +303,6 @@ class HandlerThread {
   phase: 'loading' | 'ready' | 'ending' = 'loading';
   /** An attempt has this thread, from before its start until after its end. */
   isReserved = false;
-  /** Why the thread has died, if it could not report that itself, for example without memory. */
-  crash: string | null = null;
   readonly #thread: Thread;
   readonly #logger: Logger;
   readonly #listener: ThreadListener;
@@ -314,6 +313,8 @@ class HandlerThread {
   /** Whether the phase has ever been `ready`. A thread can also end while it is loading. */
   #hasLoaded = false;
   #attempt: ThreadAttempt | null = null;
+  /** Why the thread has died, if it could not report that itself, for example without memory. */
+  #crash: string | null = null;
   /** The first report that the thread cannot continue. */
   #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
   /** Kept apart from `#attempt`, because this hook is called after the attempt has ended. */
@@ -333,7 +334,7 @@ class HandlerThread {
 
     this.#thread.on('message', (event: ThreadEvent) => this.#onEvent(event));
     this.#thread.on('error', (error) => {
-      this.crash = `the handler's thread ended: ${error.message}`;
+      this.#crash = `the handler's thread ended: ${error.message}`;
     });
     this.#thread.on('exit', (code) => this.#onExit(code));
   }
@@ -375,7 +376,7 @@ class HandlerThread {
   #onExit(code: number): void {
     const broken = this.#broken;
     const reason =
-      broken?.error ?? this.crash ?? `the handler's thread ended with exit code ${code}`;
+      broken?.error ?? this.#crash ?? `the handler's thread ended with exit code ${code}`;
     const wasUnneeded = this.phase === 'ending' && broken === null;
     this.phase = 'ending';
     this.#load.reject(new Error(reason));

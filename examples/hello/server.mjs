@@ -22,4 +22,7 @@ const server = createServer(async (request, response) => {
 
 // During a deploy, the open requests are answered before the process ends. SIGTERM may arrive twice.
 let closing;
-process.on('SIGTERM', () => (closing ??= server.close(() => client.close())));
+process.on('SIGTERM', () => {
+  closing ??= server.close(() => client.close());
+  setTimeout(() => process.removeAllListeners('SIGTERM'), 1000).unref();
+});

@@ -27,4 +27,7 @@ const server = createServer(async (request, response) => {
 
 // SIGTERM may arrive twice.
 let closing;
-process.on('SIGTERM', () => (closing ??= server.close(() => client.close())));
+process.on('SIGTERM', () => {
+  closing ??= server.close(() => client.close());
+  setTimeout(() => process.removeAllListeners('SIGTERM'), 1000).unref();
+});

@@ -86,6 +86,8 @@ class Account {
   isUndoing = false;
   /** The release of the task's latest run. */
   release = '';
+  /** Whether that release has a final error, after which it runs the undos that it has reached. */
+  maySkipUndos = false;
 
   onShipped(name: string): void {
     this.#effectsAtShipping.set(name, [...this.effects]);
@@ -131,8 +133,7 @@ class Ledger {
 
     const isSkipped = (other: string) =>
       Number.parseInt(other, 10) > Number.parseInt(name, 10) && !account.undone.has(other);
-    // The broken release may not reach the later undos, and then runs those that it has.
-    const isInOrder = account.release === 'v2' || ![...account.effects].some(isSkipped);
+    const isInOrder = account.maySkipUndos || ![...account.effects].some(isSkipped);
     this.expect(isInOrder, taskId, `${name} is undone too early`);
   }
 
@@ -227,6 +228,7 @@ class Shop {
       const account = Object.assign(this.ledger.of(taskId), {
         ancestors,
         release,
+        maySkipUndos: release === 'v2' && this.#bug !== 'TypeError',
         startedBy,
         hasNoSteps,
       });

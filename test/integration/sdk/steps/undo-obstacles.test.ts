@@ -46,6 +46,23 @@ t.test(
   },
 );
 
+t.test('the undo of children gets a child whose worker was lost before any report', async (t) => {
+  const { cluster, client, log, submit, stateAfter } = await startSaga(t);
+  await submit(async (role: string | null, { runChildren }) => {
+    if (role === 'seat') return Promise.all([cluster.loseWorker(), client.queues.pause('seats')]);
+    const child = { name: 'main', input: 'seat', queue: 'seats' };
+    return runChildren('seats', [child], { undo: (started) => log.push(started.length) });
+  });
+
+  await cluster.advance('1m');
+  const [child] = await client.listTasks({ queue: 'seats' });
+  const attempts = child?.attempts.map(({ outcome, startedAt }) => [outcome, startedAt]);
+  t.same(attempts, [['lost', null]]);
+
+  await client.cancel('main');
+  t.same([await stateAfter('1m'), log], [['cancelled', 'done'], [1]]);
+});
+
 for (const [guard, expected] of [
   ['first', { state: ['failed', 'outstanding'], log: ['charge'] }],
   ['second', { state: ['cancelled', 'done'], log: ['charge', '-charge'] }],
@@ -273,24 +290,47 @@ t.test('the undoing waits only once for missing undos, even if it is suspended',
   t.equal(log.at(-1), '-hold');
 });
 
-t.test('a bug before a later undo blocks the refund only until the last attempt', async (t) => {
-  const { client, log, submit, work, stateAfter } = await startSaga(t);
-  await submit(
-    async (failedReplays: number, context) => {
-      await work(context, 'charge');
-      if (context.attempt > 1 && context.attempt <= 1 + failedReplays) throw new TypeError('a bug');
-      await work(context, 'insure').then(refuse);
-    },
-    {},
-    2,
-  );
+t.test(
+  'a final error before a later undo blocks the refund only until the last attempt',
+  async (t) => {
+    const { client, log, submit, work, stateAfter } = await startSaga(t);
+    await submit(
+      async (failedReplays: number, context) => {
+        await work(context, 'charge');
+        if (context.attempt > 1 && context.attempt <= 1 + failedReplays) refuse();
+        await work(context, 'insure').then(refuse);
+      },
+      {},
+      2,
+    );
 
-  t.same(await stateAfter('10m'), ['failed', 'done']);
-  t.same(log.splice(0), ['charge', 'insure', '-insure', '-charge'], 'the order is kept');
+    t.same(await stateAfter('10m'), ['failed', 'done']);
+    t.same(log.splice(0), ['charge', 'insure', '-insure', '-charge'], 'the order is kept');
 
-  await client.submit('main', 3, { id: 'broken' });
-  t.same(await stateAfter('10m', 'broken'), ['failed', 'outstanding']);
-  t.same(log, ['charge', 'insure', '-charge']);
+    await client.submit('main', 3, { id: 'broken' });
+    t.same(await stateAfter('10m', 'broken'), ['failed', 'outstanding']);
+    t.same(log, ['charge', 'insure', '-charge']);
+  },
+);
+
+t.test('an outage between two steps does not change the order of their undos', async (t) => {
+  const { cluster, client, log, submit, work, stateAfter } = await startSaga(t);
+  let isDown = false;
+  await submit(async (_, context) => {
+    await work(context, 'address');
+    if (isDown) unavailable();
+    await work(context, 'dns');
+    await context.sleep('trial', '1m');
+  });
+
+  await cluster.advance('1s');
+  isDown = true;
+  t.same(await stateAfter('10m'), ['failed', 'outstanding']);
+
+  isDown = false;
+  await client.retry('main');
+  t.same(await stateAfter('1m'), ['failed', 'done']);
+  t.same(log, ['address', 'dns', '-dns', '-address']);
 });
 
 for (const dependent of ['task', 'workflow', 'ordered task'] as const)

@@ -22,7 +22,7 @@ import { isRepairable } from '../../../../model/steps/undo.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Timer } from '../../../../shared/clock.js';
-import { codedError, errorToOutcome, NonRetryableError } from '../../errors.js';
+import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.js';
 import { collectResults, readPages } from '../../results.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
 import type { EntryWriter } from './entry-writer.js';
@@ -178,10 +178,14 @@ export class Undos {
   /**
    * Whether the undos that the code has may run before those that the replay has not reached. After a
    * rollback, the missing `undo` of an added step would otherwise block the refund.
+   *
+   * An ordinary error, such as an outage between two steps, does not show that an `undo` is missing.
+   * A later retry can then still run all the undos in their order.
    */
   #maySkipUnreached(): boolean {
     const { attempt, maxAttempts } = this.#host.assignment;
-    if (!this.#hasReplayEnded || (this.#hasNewError && attempt < maxAttempts)) return false;
+    const mayGetFurther = attempt < maxAttempts || !isNonRetryable(this.#handlerError);
+    if (!this.#hasReplayEnded || (this.#hasNewError && mayGetFurther)) return false;
 
     // If an `undo` is being retried out of turn, an earlier run has waited already.
     const { calls } = this.#replay;

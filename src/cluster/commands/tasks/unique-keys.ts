@@ -142,8 +142,8 @@ export function checkRival(context: ApplyContext, spec: TaskSpec, rival: Rival):
  * Whether the rival can no longer succeed, only waits for its own undoing or that of its children,
  * and will free the key when it ends. A new task is then treated as if the rival had ended already.
  */
-export function isGivingUpKey({ state }: ApplyContext, { task, holderId }: Rival): boolean {
-  if (task?.id !== holderId || !hasRule(state, 'undoingCountsAsEnded')) return false;
+export function isGivingUpKey({ state }: ApplyContext, { task }: Rival): boolean {
+  if (task === null || !hasRule(state, 'undoingCountsAsEnded')) return false;
 
   const { closing, undoReason } = task.status;
   const canSucceed = closing === null ? undoReason === null : closing.state === 'succeeded';

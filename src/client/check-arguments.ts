@@ -32,7 +32,8 @@ export function limitArguments<Api>(
   const methods = prototype as Record<string, Call>;
   for (const [name, count] of Object.entries(counts) as [string, number][]) {
     const method = methods[name] as Call;
-    methods[name] = function (...given) {
+    // Libraries such as `async` pass a callback to any function that is not declared as async.
+    methods[name] = async function (...given) {
       const args = omitMapArguments(given);
       const surplus = args.slice(count).find((value) => value != null && typeof value !== 'number');
       if (surplus === undefined) return method.apply(this, args);
@@ -40,7 +41,7 @@ export function limitArguments<Api>(
       // The message does not quote the argument, because the argument could be a secret.
       const advice = ADVICE[prefix + name] ?? 'Remove that argument';
       const detail = `${prefix}${name}: got a surplus argument (${describeType(surplus)}), which would be ignored. Nothing was done. ${advice}`;
-      return Promise.reject(new QuorateError('invalidRequest', detail));
+      throw new QuorateError('invalidRequest', detail);
     };
   }
 }

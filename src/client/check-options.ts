@@ -47,9 +47,10 @@ export function checkName(owner: string, kind: string, name: string, known: obje
   throw new QuorateError('invalidRequest', `${owner}: unknown ${kind} '${name}'. ${advice}`);
 }
 
-/** Rejects anything but an object of fields. A promise or a Map would be sent as `{}`. */
+/** Rejects anything but an object of fields, or a module. A promise or a Map would be sent as `{}`. */
 export function requireFields(owner: string, subject: string, value: unknown): void {
-  if (Object.prototype.toString.call(value) === '[object Object]') return;
+  const tag = Object.prototype.toString.call(value);
+  if (tag === '[object Object]' || tag === '[object Module]') return;
   const detail = `${owner}: expected ${subject} as a plain object, got ${describeType(value)}`;
   throw new QuorateError('invalidRequest', detail);
 }

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
+import { promisify, types } from 'node:util';
 import { program } from '../../../src/cli/program.js';
 import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t from '../../support/exact-tap.js';
@@ -146,6 +146,7 @@ t.test('deliberate calls still work', async (t) => {
   const pauseGroup = client.queues.pauseGroup.bind(client.queues, 'mail');
   await t.resolves(Promise.all(['acme'].map(pauseGroup)), 'map after a bound argument');
   await t.resolves(call('queues.resume', ['a', 'a', new Set(['a'])]), 'forEach of a Set');
+  t.ok(types.isAsyncFunction(client.deleteTask), 'the library async passes no callback');
   await post('/v1/pause');
   t.same(await listPaused(), [null], 'a pause without a body');
   await post('/v1/resume');
@@ -153,6 +154,8 @@ t.test('deliberate calls still work', async (t) => {
 
   const retention = { succeeded: 0, failed: 1000 };
   t.match((await client.queues.update('mail', { retention })).settings, { retention });
+  const source = 'data:text/javascript,export const concurrency = 3';
+  t.equal((await client.queues.upsert('mail', await import(source))).settings.concurrency, 3);
   t.equal((await client.queues.upsert('mail', {})).settings.concurrency, null);
   await call('services.scale', ['shop.web', 0, undefined]);
   await call('apply', [table.SHOP, { prune: true, dryRun: undefined }]);

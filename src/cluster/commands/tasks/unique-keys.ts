@@ -50,6 +50,7 @@ import type { ClusterTime } from '../../../model/time.js';
 import { hasRule } from '../../../model/versions.js';
 import { getEnding, workflowOf } from '../../../model/workflow.js';
 import { sameJson } from '../../codec/json.js';
+import { listOpenChildren } from '../../queries/steps/history.js';
 import { isBeingCancelled } from '../../queries/tasks/cancellation.js';
 import { isInOrderedGroup } from '../../state/queues/table.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
@@ -145,10 +146,11 @@ export function checkRival(context: ApplyContext, spec: TaskSpec, rival: Rival):
 export function isGivingUpKey({ state }: ApplyContext, { task }: Rival): boolean {
   if (task === null || !hasRule(state, 'undoingCountsAsEnded')) return false;
 
-  const { closing, undoReason } = task.status;
+  const { closing, undoReason, history } = task.status;
+  const mayHaveUndos = history?.undo !== undefined || listOpenChildren(state, task).length > 0;
   const canSucceed = closing === null ? undoReason === null : closing.state === 'succeeded';
   const keepsKey = task.submitted.at + (task.own.unique as Unique).ttl > state.nowMs;
-  return !canSucceed && !keepsKey;
+  return mayHaveUndos && !canSucceed && !keepsKey;
 }
 
 /** Whether the rival is being cancelled, or was cancelled and has kept its key for a `ttl`. */

@@ -171,6 +171,17 @@ t.test('a member that is older than the holder of that key shares its failure', 
   t.same([await stateAfter('1m', 'flow:second'), log], [['failed', undefined], ['first']]);
 });
 
+t.test('a submit with ignore joins an overdue task that has nothing to undo', async (t) => {
+  const { cluster, client, log, submit, stateAfter } = await startSaga(t);
+  const unique = { key: 'mail', onConflict: 'ignore' } as const;
+  const send = () => cluster.sleep('20s').then(() => log.push('send'));
+  await submit((_, { step }) => step('send', send), { unique, deadline: START + 5000 });
+
+  await cluster.advance('10s');
+  t.equal((await client.submit('main', null, { unique })).id, 'main');
+  t.same([await stateAfter('1m'), log], [['failed', undefined], ['send']]);
+});
+
 t.test('a submit with ignore joins a task that would keep its key for a ttl', async (t) => {
   const { cluster, client, unique } = await startSlowUndoing(t, 'holder', HOUR_MS);
   t.equal((await client.submit('main', 'second', { unique })).id, 'main');

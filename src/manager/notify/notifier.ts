@@ -1,20 +1,13 @@
 import type { Channel, ChannelTarget, Delivery } from '../../model/channel.js';
-import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { AlertSources } from '../alerts/sources.js';
+import { atNextPeriod, type Timer } from '../../shared/clock.js';
 import type { NotifierContext } from './context.js';
 import { LeaderNotifier } from './leader.js';
 import { LeaderlessNotifier, type NoticeStore } from './leaderless.js';
-import type { Send } from './send.js';
 
 const TICK_MS = 5000;
 
-export interface NotifierOptions {
-  readonly sources: AlertSources;
-  readonly send: Send;
+export interface NotifierOptions extends Omit<NotifierContext, 'dateMs' | 'count'> {
   readonly notices: NoticeStore;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 /** The loop that sends a manager's notifications, from its construction until `stop`. */

@@ -24,38 +24,26 @@ export const createPeerStats = () => ({
 });
 export type PeerStats = ReturnType<typeof createPeerStats>;
 
-export interface PeerLimits {
+export const DEFAULT_PEER_LIMITS = {
   /** How long connecting and the handshake may take. */
-  readonly handshakeMs: number;
-  readonly minBackoffMs: number;
-  readonly maxBackoffMs: number;
-  /** The minimum pause after a rejection. */
-  readonly rejectedBackoffMs: number;
-  readonly keepaliveMs: number;
-  /** If more bytes wait for one peer, messages to it are dropped. */
-  readonly maxQueueBytes: number;
-  /** Incoming connections whose handshake may be in progress at once. */
-  readonly maxHandshakes: number;
-  /** How long a snapshot stream may make no progress. */
-  readonly snapshotProgressMs: number;
-  /** How long the receiver may take after the last chunk, to make the snapshot durable. */
-  readonly snapshotFinishMs: number;
-  /** Chunks that may be sent ahead of their acknowledgement. */
-  readonly snapshotWindow: number;
-}
-
-export const DEFAULT_PEER_LIMITS: PeerLimits = {
   handshakeMs: 2000,
   minBackoffMs: 20,
   maxBackoffMs: 500,
+  /** The minimum pause after a rejection. */
   rejectedBackoffMs: 2000,
   keepaliveMs: 1000,
+  /** If more bytes wait for one peer, messages to it are dropped. */
   maxQueueBytes: 64 << 20,
+  /** Incoming connections whose handshake may be in progress at once. */
   maxHandshakes: 64,
+  /** How long a snapshot stream may make no progress. */
   snapshotProgressMs: 10_000,
+  /** How long the receiver may take after the last chunk, to make the snapshot durable. */
   snapshotFinishMs: 60_000,
+  /** Chunks that may be sent ahead of their acknowledgement. */
   snapshotWindow: 16,
 };
+export type PeerLimits = Readonly<typeof DEFAULT_PEER_LIMITS>;
 
 /** Shared by the parts of the TCP transport. */
 export interface PeerContext {

@@ -80,72 +80,47 @@ export class ConfigError extends Error {
   override readonly name = 'ConfigError';
 }
 
-export interface Timing {
+export const DEFAULT_TIMING = {
   /** Raft counts time in ticks of this length. */
-  readonly tickMs: number;
-  /** A follower campaigns after its leader has been silent for at least this many ticks. */
-  readonly electionTicks: number;
-  readonly heartbeatTicks: number;
-  /** Workers must report at least this often. */
-  readonly workerHeartbeatMs: number;
-  /** How long a node may be silent before it is lost. */
-  readonly leaseMs: number;
-  /** How long a write waits for its commit before it fails with outcomeUnknown. */
-  readonly writeTimeoutMs: number;
-  /** How long state changes may exist only in the log before they are written to the database. */
-  readonly flushIntervalMs: number;
-  /** The rollback window: how long all managers must support a version before it takes effect. */
-  readonly upgradeAfterMs: number;
-  /** How often the managers compare digests of their state; 0 for only on request. */
-  readonly verifyIntervalMs: number;
-}
-
-export interface Limits {
-  readonly maxTaskBytes: number;
-  readonly maxBodyBytes: number;
-  /** Commands and bytes that may wait for their commit. Further ones are rejected with 429. */
-  readonly maxPendingCommands: number;
-  readonly maxPendingBytes: number;
-  readonly maxConnections: number;
-  readonly maxWorkers: number;
-  readonly maxFinishedTasks: number;
-  readonly taskRetentionMs: number;
-  /** How long results and ids are kept for callers that wait or retry, whatever the retention. */
-  readonly retryWindowMs: number;
-  /** How long a lost node is kept. */
-  readonly lostNodeRetentionMs: number;
-  /** Bytes of applied log entries that are kept for slow followers. */
-  readonly logRetentionBytes: number;
-  /** The maximum size of the reserve file, which grows with the data. 0 for none. */
-  readonly maxReserveBytes: number;
-}
-
-export const DEFAULT_TIMING: Timing = {
   tickMs: 50,
+  /** A follower campaigns after its leader has been silent for at least this many ticks. */
   electionTicks: 10,
   heartbeatTicks: 2,
+  /** Workers must report at least this often. */
   workerHeartbeatMs: 1500,
+  /** How long a node may be silent before it is lost. */
   leaseMs: 6000,
+  /** How long a write waits for its commit before it fails with outcomeUnknown. */
   writeTimeoutMs: 10_000,
+  /** How long state changes may exist only in the log before they are written to the database. */
   flushIntervalMs: 1500,
+  /** The rollback window: how long all managers must support a version before it takes effect. */
   upgradeAfterMs: 86_400_000,
+  /** How often the managers compare digests of their state; 0 for only on request. */
   verifyIntervalMs: 3_600_000,
 };
+export type Timing = Readonly<typeof DEFAULT_TIMING>;
 
-export const DEFAULT_LIMITS: Limits = {
+export const DEFAULT_LIMITS = {
   maxTaskBytes: 1 << 20,
   maxBodyBytes: 32 << 20,
+  /** Commands and bytes that may wait for their commit. Further ones are rejected with 429. */
   maxPendingCommands: 20_000,
   maxPendingBytes: 64 << 20,
   maxConnections: 20_000,
   maxWorkers: 10_000,
   maxFinishedTasks: 1_000_000,
   taskRetentionMs: 7 * 86_400_000,
+  /** How long results and ids are kept for callers that wait or retry, whatever the retention. */
   retryWindowMs: DEFAULT_RETRY_WINDOW_MS,
+  /** How long a lost node is kept. */
   lostNodeRetentionMs: 86_400_000,
+  /** Bytes of applied log entries that are kept for slow followers. */
   logRetentionBytes: 64 << 20,
+  /** The maximum size of the reserve file, which grows with the data. 0 for none. */
   maxReserveBytes: 1 << 30,
 };
+export type Limits = Readonly<typeof DEFAULT_LIMITS>;
 
 export const isAnyHost = ({ host }: Endpoint): boolean => host === '0.0.0.0' || host === '::';
 export const formatEndpoint = ({ host, port }: Endpoint): string =>

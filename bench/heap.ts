@@ -11,6 +11,7 @@ import type { SpecRequest } from '../src/cluster/commands/tasks/spec.js';
 import type { Command } from '../src/model/command.js';
 import { revision, taskId } from '../src/model/ids.js';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.js';
+import { liveRecords } from '../test/support/cluster/live-records.js';
 import { importBuilt } from '../test/support/import-built.js';
 import { writeResult } from '../test/support/report.js';
 
@@ -178,7 +179,7 @@ async function measure(
   const submitted = (usedBytes() - before) / tasks;
   const charged = build.stateBytes(state) / tasks;
 
-  const records = build.liveRecords(state);
+  const records = liveRecords(state);
   state = build.createState(undefined, disk.get);
   const restorer = new build.StateRestorer(state);
   for (const { key, value } of records) restorer.add(key, value as Uint8Array);

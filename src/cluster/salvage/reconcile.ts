@@ -375,12 +375,13 @@ function addNodes({ records, counters, tasks }: Context): void {
   for (const node of nodes.values())
     counters.session = session(Math.max(counters.session, node.session));
 
-  // This empty state only collects the nodes, because `NODES.records` encodes those of a state.
-  const added = createState();
+  // This empty state only collects the nodes, because `NODES` encodes those of a state.
+  const collector = createState();
+  const added = collector.dirty.nodes;
   for (const { options, status } of tasks.unfinished.values()) {
     const id = status.nodeId as NodeId;
     const isOnNode = status.state !== 'pending' && status.revocation === null;
-    if (!isOnNode || added.nodes.has(id)) continue;
+    if (!isOnNode || added.has(id)) continue;
 
     const node = nodes.get(id);
     const outlivesNode = options.kind === 'instance' && !options.exclusive;
@@ -389,10 +390,10 @@ function addNodes({ records, counters, tasks }: Context): void {
 
     counters.session = session(counters.session + 1);
     const state = node?.draining ? 'draining' : 'ready';
-    added.nodes.set(id, createNodeEntry({ ...node, id, state, session: counters.session }, null));
+    added.set(id, createNodeEntry({ ...node, id, state, session: counters.session }, null));
   }
 
-  records.write(NODES.records(added));
+  records.write(NODES.takeDirty(collector));
 }
 
 /** A schedule must not wait for a run that will never end. */

@@ -56,10 +56,3 @@ export function markDurable(state: ClusterState, writeSeq: number): void {
   state.tasks.texts.markDurable(writeSeq);
   dropStoredTexts(state);
 }
-
-/** All records in memory, sorted by key, for comparing states. */
-export function liveRecords(state: ClusterState): RecordChange[] {
-  return ENTITY_KINDS.flatMap((kind) => kind.records(state)).sort((a, b) =>
-    a.key < b.key ? -1 : 1,
-  );
-}

@@ -44,9 +44,9 @@ import {
 import { createNodeEntry } from './entries.js';
 import { addLabels } from './nodes/label-index.js';
 import { addUsage } from './nodes/placement.js';
-import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
+import { getOrCreateGroup } from './queues/groups.js';
 import { indexHalt } from './queues/ordered-groups.js';
-import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/table.js';
+import { addQueueUsage, getOrCreateQueue } from './queues/table.js';
 import { setGroupPause } from './queues/waiting-tasks.js';
 import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';
 import type { ClusterState, TaskEntry } from './state.js';
@@ -64,7 +64,7 @@ import {
 import { FinishedPack } from './tasks/finished-pack.js';
 import { enqueueUnlessBlocked, type KeyHistory, settleLinkedTasks } from './tasks/unique-keys.js';
 import { dropStoredTexts } from './usage.js';
-import { type EarlyEnd, toEarlyEnd } from './workflows/graph-node.js';
+import type { EarlyEnd } from './workflows/graph-node.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
@@ -72,8 +72,6 @@ export interface EntityKind {
   readonly range: KeyRange;
   /** The records that changed since the last call. */
   takeDirty(state: ClusterState): RecordChange[];
-  /** The records of all entities in memory. Equal states give equal records. */
-  records(state: ClusterState): RecordChange[];
   loader(state: ClusterState): Loader;
   /**
    * Returns the entities in a record as JSON values for the state's digest. Each value includes
@@ -97,7 +95,6 @@ const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 export const NODES = collection<Node>({
   prefix: 'n',
   dirty: ({ dirty }) => dirty.nodes,
-  entries: ({ nodes }) => nodes,
   // The resources in use are not stored, because a restart computes them from the tasks.
   toStored(node) {
     const { id, queues, state, draining, drainDeadline, failureRates, incarnation, session } = node;
@@ -133,28 +130,24 @@ export const NODES = collection<Node>({
 export const SERVICES = collection<Service>({
   prefix: 'v',
   dirty: ({ services }) => services.dirty,
-  entries: ({ services }) => services.byId,
   load: ({ services }, service) => services.put(service),
 });
 
 export const SECRETS = collection<Secret>({
   prefix: 'vs',
   dirty: ({ secrets }) => secrets.dirty,
-  entries: ({ secrets }) => secrets.byId,
   load: ({ secrets }, secret) => secrets.put(secret),
 });
 
 export const CHANNELS = collection<Channel>({
   prefix: 'nc',
   dirty: ({ dirty }) => dirty.channels,
-  entries: ({ notifications }) => notifications.channels,
   load: ({ notifications }, channel) => notifications.channels.set(channel.name, channel),
 });
 
 export const NODE_OWNERS = collection<NodeOwner>({
   prefix: 'o',
   dirty: ({ dirty }) => dirty.nodeOwners,
-  entries: ({ access }) => access.nodeOwners,
   load: ({ access }, owner) => access.nodeOwners.set(owner.nodeId, owner),
 });
 
@@ -162,7 +155,6 @@ export const NODE_OWNERS = collection<NodeOwner>({
 const EVENT_LOG_BOUNDS: EntityKind = {
   range: onlyKey(codec.EVENT_LOG_KEY),
   takeDirty: ({ recorder, dirty }) => recorder.take(dirty.writeSeq),
-  records: () => [],
   loader: ({ recorder }) => ({ add: (value) => recorder.restore(codec.decodeEventLog(value)) }),
   logical(value) {
     const { all, users, timelineStart } = codec.decodeEventLog(value);
@@ -176,14 +168,8 @@ const META: EntityKind = {
   takeDirty(state) {
     if (state.dirty.takenRevision === state.revision) return [];
     state.dirty.takenRevision = state.revision;
-    return this.records(state);
+    return [{ key: codec.META_KEY, value: codec.encodeMeta(state) }];
   },
-  records: (state) => [
-    {
-      key: codec.META_KEY,
-      value: codec.encodeMeta(state),
-    },
-  ],
   loader: (state) => ({
     add(value) {
       Object.assign(state, codec.decodeMeta(value));
@@ -203,7 +189,6 @@ const META: EntityKind = {
 const UNFINISHED_TASKS: EntityKind = {
   range: codec.UNFINISHED_RANGE,
   takeDirty: ({ tasks }) => tasks.takeDirty(),
-  records: ({ tasks }) => tasks.records(),
   loader: taskLoader,
   logical: (value) => codec.decodePack(value).map(toLogicalTask),
 };
@@ -212,7 +197,6 @@ const UNFINISHED_TASKS: EntityKind = {
 const FINISHED_TASKS: EntityKind = {
   range: codec.FINISHED_RANGE,
   takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
-  records: () => [],
   loader: finishedLoader,
   logical: readFinishedSlots,
 };
@@ -240,7 +224,6 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<RecordedCall, number>({
     prefix: 'c',
     dirty: ({ calls }) => calls.dirty,
-    entries: ({ calls }) => Array.from(calls.byKey.values(), (call) => [call.seq, call]),
     load: ({ calls }, call) => calls.put(call),
   }),
   EVENT_LOG_BOUNDS,
@@ -267,12 +250,6 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<QueueRecord>({
     prefix: 'q',
     dirty: ({ queues }) => queues.dirty,
-    *entries({ queues }) {
-      for (const queue of queues.byName.values()) {
-        const record = toQueueRecord(queue);
-        if (record !== null) yield [queue.name, record];
-      }
-    },
     load({ queues }, { name, settings, ...fields }) {
       const queue = Object.assign(getOrCreateQueue(queues, name), fields);
       if (settings !== null) queue.settings = pickFields(queue.settings, settings);
@@ -287,14 +264,6 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<GroupRecord>({
     prefix: 'qg',
     dirty: ({ queues }) => queues.dirtyGroups,
-    *entries({ queues }) {
-      for (const [queue, { groups }] of queues.byName) {
-        for (const group of groups.values()) {
-          const record = toGroupRecord(group);
-          if (record !== null) yield [toGroupId(queue, group.name), record];
-        }
-      }
-    },
     load({ queues }, { queue, name, pausedAt, ...fields }) {
       const group = getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name);
       Object.assign(group, fields);
@@ -306,14 +275,11 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<Halt>({
     prefix: 'qh',
     dirty: ({ queues }) => queues.dirtyHalts,
-    entries: ({ queues }) => Array.from(queues.halts, ([id, { halt }]) => [id, halt]),
     load: ({ queues }, halt) => indexHalt(queues, getOrCreateQueue(queues, halt.queue), halt),
   }),
   collection<Schedule>({
     prefix: 's',
     dirty: ({ schedules }) => schedules.dirty,
-    entries: ({ schedules }) =>
-      Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
     load: (state, schedule) => state.schedules.put(completeSchedule(schedule)),
     logical: toLogicalSchedule,
   }),
@@ -321,15 +287,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<WorkflowRecord>({
     prefix: 'g',
     dirty: ({ graph }) => graph.dirty,
-    entries: ({ graph }) => Array.from(graph.workflows, ([id, { record }]) => [id, record]),
     load: ({ graph }, record) => graph.restoreWorkflow(record),
   }),
   // A task that has ended before its own dependencies.
   collection<EarlyEnd>({
     prefix: 'ge',
     dirty: ({ graph }) => graph.dirtyEarlyEnds,
-    entries: ({ graph }) =>
-      Array.from(graph.earlyEnds, ([id, node]) => [id, toEarlyEnd(node, node.edges)]),
     load: ({ graph }, earlyEnd) => graph.addEarlyEnd(earlyEnd),
   }),
   UNFINISHED_TASKS,
@@ -338,34 +301,28 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<RetainedKey, number>({
     prefix: 'u',
     dirty: ({ uniqueKeys }) => uniqueKeys.dirty,
-    entries: ({ uniqueKeys }) =>
-      uniqueKeys.retained.map(({ heapIndex: _, ...stored }) => [stored.queuedSeq, stored]),
     load: ({ uniqueKeys }, retained) => uniqueKeys.retain(retained),
   }),
   collection<KeyHistory>({
     prefix: 'uh',
     dirty: ({ uniqueKeys }) => uniqueKeys.dirtyHistories,
-    entries: ({ uniqueKeys }) => uniqueKeys.histories,
     load: ({ uniqueKeys }, history) => uniqueKeys.histories.set(history.id, history),
   }),
   collection<AttemptLogRecord>({
     prefix: 'tl',
     dirty: ({ attemptLogs }) => attemptLogs.dirty,
-    entries: ({ attemptLogs }) => attemptLogs.records(),
     load: ({ attemptLogs }, [id, log]) => attemptLogs.add(id, log),
   }),
   SERVICES,
   collection<DeploymentHistory>({
     prefix: 'vd',
     dirty: ({ deployments }) => deployments.dirty,
-    entries: ({ deployments }) => deployments.byApplication,
     load: ({ deployments }, history) => deployments.put(history),
     logical: toLogicalDeployments,
   }),
   collection<Instance>({
     prefix: 'vi',
     dirty: ({ services }) => services.dirtyInstances,
-    entries: ({ services }) => services.instances,
     load: ({ services }, instance) => services.putInstance(instance),
   }),
   SECRETS,
@@ -373,13 +330,11 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<VolumeBackups>({
     prefix: 'vu',
     dirty: ({ volumes }) => volumes.dirtyBackups,
-    entries: ({ volumes }) => volumes.backups,
     load: ({ volumes }, record) => volumes.putBackups(record),
   }),
   collection<Volume>({
     prefix: 'vv',
     dirty: ({ volumes }) => volumes.dirty,
-    entries: ({ volumes }) => volumes.byKey,
     load({ volumes, nodes }, volume) {
       volumes.put(volume);
       const node = nodes.get(volume.nodeId);
@@ -390,14 +345,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<OpenWait>({
     prefix: 'w',
     dirty: ({ histories }) => histories.dirtyWaits,
-    entries: ({ histories }) => histories.waits(),
     load: ({ histories }, wait) => histories.addWait(wait),
   }),
   // A history of steps whose records have yet to be deleted.
   collection<DroppedHistory, number>({
     prefix: 'wd',
     dirty: ({ histories }) => histories.dirtyDropped,
-    entries: ({ histories }) => histories.dropped.items.map((rest) => [rest.id, rest]),
     load: ({ histories }, rest) => histories.drop(rest),
   }),
 ];
@@ -435,19 +388,14 @@ interface Singleton<Stored> {
 
 /** A kind with one record. */
 function singleton<Stored>({ key, flag, toStored, load }: Singleton<Stored>): EntityKind {
-  const toRecord = (state: ClusterState): RecordChange => {
-    const stored = toStored(state);
-    return { key, value: stored === null ? null : codec.encodeRecord(stored) };
-  };
-
   return {
     range: onlyKey(key),
     takeDirty(state) {
       if (!state.dirty[flag]) return [];
       state.dirty[flag] = false;
-      return [toRecord(state)];
+      const stored = toStored(state);
+      return [{ key, value: stored === null ? null : codec.encodeRecord(stored) }];
     },
-    records: (state) => [toRecord(state)].filter(({ value }) => value !== null),
     loader: (state) => ({ add: (value) => load(state, codec.decodeRecord(value, key)) }),
   };
 }
@@ -457,7 +405,6 @@ interface Collection<Id, Entity> {
   readonly prefix: string;
   /** The entities to write or, with null, to delete. */
   dirty(state: ClusterState): Map<Id, Entity | null>;
-  entries(state: ClusterState): Iterable<[Id, Entity]>;
   /** Returns the value to store as JSON. Needed if the entity has additional fields in memory. */
   toStored?(entity: Entity): Entity;
   load(state: ClusterState, stored: Entity): void;
@@ -487,7 +434,6 @@ function collection<Entity, Id extends string | number = string>(
       kind.dirty(state).clear();
       return records;
     },
-    records: (state) => Array.from(kind.entries(state), toRecord),
     loader: (state) => ({
       add: (value) => kind.load(state, decode(value)),
       // `load` may have marked the entities as dirty, although their records are up to date.

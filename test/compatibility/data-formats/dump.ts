@@ -16,6 +16,7 @@ import { restoreState } from '../../../src/manager/replica/load-state.js';
 import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/read-identity.js';
+import { listRecords } from '../../support/cluster/live-records.js';
 import { changesIn } from '../../support/cluster/replicas.js';
 import { checkInvariants } from '../../support/invariants/state.js';
 
@@ -24,8 +25,7 @@ function listEntities(state: ClusterState): Record<string, string[]> {
   return Object.fromEntries(
     ENTITY_KINDS.map((kind) => [
       kind.range.gte,
-      kind
-        .records(state)
+      listRecords(state, kind)
         .flatMap(({ key, value }) => (value && readLogical(key, value, state.version.number)) ?? [])
         .sort(),
     ]),

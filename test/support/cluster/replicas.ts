@@ -10,7 +10,7 @@ import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
 import { readHistory } from '../../../src/cluster/queries/steps/history.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
-import { liveRecords, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import type { EventLog } from '../../../src/cluster/state/events/log.js';
 import { RESTORE_RANGES, StateRestorer } from '../../../src/cluster/state/restore.js';
 import {
@@ -48,6 +48,7 @@ import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/mo
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { encodeValue } from '../../../src/shared/payload.js';
 import { checkInvariants, checkPayloads } from '../invariants/state.js';
+import { liveRecords } from './live-records.js';
 
 /** A task for a handler without a name, with the default options. */
 export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });

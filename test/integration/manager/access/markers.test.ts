@@ -6,7 +6,6 @@
  * To add a route, add it to `CASES`. The test itself fills in the path with each of B's names, and
  * tries every parameter of the query. To add a kind of record, add it to furnished-cluster.ts.
  */
-import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import { contracts } from '../../../../src/protocol/http.js';
@@ -17,6 +16,7 @@ import {
   type RouteName,
   routes,
 } from '../../../../src/protocol/routes.js';
+import { liveRecords } from '../../../support/cluster/live-records.js';
 import t from '../../../support/exact-tap.js';
 import { B, furnish, MARKER } from '../../../support/manager/furnished-cluster.js';
 import { handler, program, toRegistration } from '../../../support/manager/two-teams.js';

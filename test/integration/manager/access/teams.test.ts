@@ -6,7 +6,6 @@
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../../src/client/index.js';
-import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
 import type { Role } from '../../../../src/model/access/credentials.js';
 import { findDenial } from '../../../../src/model/access/permissions.js';
@@ -21,6 +20,7 @@ import { loginHeader } from '../../../../src/protocol/token.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { Worker } from '../../../../src/worker/index.js';
+import { liveRecords } from '../../../support/cluster/live-records.js';
 import { fetchWith } from '../../../support/e2e/http.js';
 import t from '../../../support/exact-tap.js';
 import { startTlsCluster } from '../../../support/manager/in-process-cluster.js';

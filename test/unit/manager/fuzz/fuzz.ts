@@ -1,7 +1,6 @@
 /** Sends hostile input to a leader and two followers by every way in, and restarts them. */
 
 import { createTrust } from '../../../../src/client/access/trust.js';
-import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.js';
 import { RawNumber, stringifyJson } from '../../../../src/model/util/json-numbers.js';
@@ -11,6 +10,7 @@ import { bearer } from '../../../../src/protocol/token.js';
 import { WORKER_ROUTES, type WorkerRoute } from '../../../../src/protocol/worker-messages.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
+import { liveRecords } from '../../../support/cluster/live-records.js';
 import type { Test } from '../../../support/exact-tap.js';
 import { startTlsCluster } from '../../../support/manager/in-process-cluster.js';
 import { seededRandom } from '../../../support/seeded-random.js';

@@ -1,9 +1,10 @@
 /** Every route that writes has a case in cases.ts, in which its first response is lost. */
 import { readFileSync } from 'node:fs';
 import { META_KEY } from '../../../../src/cluster/codec/records.js';
-import { ENTITY_KINDS, readLogical } from '../../../../src/cluster/state/entities.js';
+import { readLogical } from '../../../../src/cluster/state/entities.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import { isWrite, type RouteName, routes } from '../../../../src/protocol/routes.js';
+import { liveRecords } from '../../../support/cluster/live-records.js';
 import t from '../../../support/exact-tap.js';
 import { slow } from '../../../support/slow.js';
 import { CASES, type Case } from './cases.js';
@@ -14,7 +15,7 @@ const WRITES = (Object.keys(routes) as RouteName[]).filter(isWrite);
 /** Everything that the cluster has stored, except for its clock and its log of events. */
 function describeState({ state, sim, backupRequests }: LossyCluster): unknown[] {
   const { queuedSeq, finishedSeq, counts, settings, version } = state;
-  const records = ENTITY_KINDS.flatMap((kind) => kind.records(state))
+  const records = liveRecords(state)
     .filter(({ key }) => key !== META_KEY)
     .map(({ key, value }) => value && readLogical(key, value, version.number));
   const { configuration } = sim.leader.replica.status();

@@ -11,6 +11,7 @@ import {
 import type { ClusterState } from '../../cluster/state/state.js';
 import { VOLUME_PREFIX } from '../../model/services/replica-places.js';
 import type { ClusterTime } from '../../model/time.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 import { startOf } from './reservation-size.js';
 
 /**
@@ -36,20 +37,16 @@ export const sumLoss = (victims: readonly Candidate[]): number =>
 export function createLossMeter({ nodes }: ClusterState, nowMs: ClusterTime) {
   const totals = new Map<string, number>();
   const shares = new Map<Requirements, number>();
-  const getTotal = (key: string): number => {
-    const total =
-      totals.get(key) ?? [...nodes.values()].reduce((sum, node) => sum + getCapacity(node, key), 0);
-    totals.set(key, total);
-    return total || 1;
-  };
+  const sumCapacity = (key: string): number =>
+    [...nodes.values()].reduce((sum, node) => sum + getCapacity(node, key), 0);
+  const getTotal = (key: string): number => getOrCreate(totals, key, () => sumCapacity(key)) || 1;
   const computeShare = (task: Requirements): number =>
     Object.entries(toAmounts(task))
       .filter(([key]) => !key.startsWith(VOLUME_PREFIX))
       .reduce((max, [key, amount]) => Math.max(max, amount / getTotal(key)), Number.EPSILON);
 
   return (task: TaskEntry): number => {
-    const share = shares.get(task.schedulingClass) ?? computeShare(task);
-    shares.set(task.schedulingClass, share);
+    const share = getOrCreate(shares, task.schedulingClass, () => computeShare(task));
     const lastSavedAt = Math.max(startOf(task), task.status.history?.savedAt ?? 0);
     return share * Math.max(1, nowMs - lastSavedAt);
   };

@@ -10,6 +10,7 @@ import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
 import type { Task } from '../../model/task.js';
 import { isJob } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { Scope } from '../nodes/node-index.js';
 import type { Scheduler } from '../scheduler.js';
@@ -32,10 +33,7 @@ export function findCompetition(
 ): Pick<Explanation, 'position' | 'competing'> {
   const { state } = scheduler;
   const rows = new Map<string, Competitor>();
-  const rowOf = (queue: string): Competitor => {
-    if (!rows.has(queue)) rows.set(queue, createRow(queue));
-    return rows.get(queue) as Competitor;
-  };
+  const rowOf = (queue: string): Competitor => getOrCreate(rows, queue, () => createRow(queue));
 
   for (const { assigned } of nodes) {
     for (const { schedulingClass } of assigned.values()) {
@@ -131,15 +129,13 @@ function createOverlapTest(scheduler: Scheduler, nodes: readonly NodeEntry[]) {
   const indexed = new Set(nodes.map((node) => scheduler.nodes.get(node)));
   const groups = new Set(Array.from(indexed, (node) => node?.group));
   const known = new Map<Scope, boolean>();
+  const overlaps = (scope: Scope): boolean =>
+    scope.groups.some((group) => groups.has(group)) ||
+    scope.pinned.some(({ item }) => indexed.has(item));
+
   return (other: SchedulingClass): boolean => {
     const scope = scheduler.classes.get(other)?.scope;
     if (scope === undefined || !scheduler.isFeasible(other)) return false;
-    if (!known.has(scope))
-      known.set(
-        scope,
-        scope.groups.some((group) => groups.has(group)) ||
-          scope.pinned.some(({ item }) => indexed.has(item)),
-      );
-    return known.get(scope) === true;
+    return getOrCreate(known, scope, () => overlaps(scope));
   };
 }

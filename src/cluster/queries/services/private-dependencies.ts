@@ -14,6 +14,7 @@ import {
 } from '../../../model/service.js';
 import { joinsNetwork } from '../../../model/services/addresses.js';
 import type { ContainerRun } from '../../../model/task.js';
+import { getOrCreate } from '../../../model/util/multimap.js';
 import type { ClusterState } from '../../state/state.js';
 
 /** `db:5432`, but not the end of `example.com:80`, or the login in `user:1234@db`. */
@@ -70,10 +71,8 @@ const usedAddresses = new WeakMap<InstanceTemplate, Address[]>();
 /** The pairs of host and port that a container's command, variables and files name. */
 function listUsedAddresses(template: InstanceTemplate): Address[] {
   const { command, env } = template.task.run as ContainerRun;
-  const found =
-    usedAddresses.get(template) ?? findAddresses([command, env, template.files]).map(splitAddress);
-  usedAddresses.set(template, found);
-  return found;
+  const find = () => findAddresses([command, env, template.files]).map(splitAddress);
+  return getOrCreate(usedAddresses, template, find);
 }
 
 /**

@@ -5,16 +5,15 @@
 
 import { NODE_ID_LABEL, type NodeId } from '../../../model/ids.js';
 import type { Constraint } from '../../../model/task.js';
-import { addTo, deleteFrom } from '../../../model/util/multimap.js';
+import { addTo, deleteFrom, getOrCreate } from '../../../model/util/multimap.js';
 import type { RunKind } from '../../../model/worker-features.js';
 import type { LabelIndex, NodeEntry } from '../entries.js';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
   for (const [label, value] of indexedPairs(node)) {
-    const values = index.get(label) ?? new Map();
+    const values = getOrCreate(index, label, () => new Map());
     addTo(values, value, node);
-    index.set(label, values);
   }
 }
 

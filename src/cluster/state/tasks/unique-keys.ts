@@ -25,6 +25,7 @@ import {
 } from '../../../model/task.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { invariant } from '../../../model/util/invariant.js';
+import { addToSum } from '../../../model/util/multimap.js';
 import type { Queues, Requirements, TaskEntry } from '../entries.js';
 import { dequeue, enqueue } from '../queues/waiting-tasks.js';
 import { retainedKeyBytes } from '../sizes.js';
@@ -215,7 +216,7 @@ export class UniqueKeys {
 
     const key = scopedKey(task, unique.key);
     if (links?.lacksKey) {
-      if (replacesOthers(unique)) this.#addContender(key);
+      if (replacesOthers(unique)) addToSum(this.#contenders, key, 1);
       return;
     }
 
@@ -259,10 +260,6 @@ export class UniqueKeys {
     const isHolderUnfinished = holder !== undefined && holder.retained === null;
     if (isHolderUnfinished) rivals.push(holder.waiter ?? holder);
     return rivals.find((rival) => isLater(rival, toClaim(task)))?.taskId ?? null;
-  }
-
-  #addContender(key: string): void {
-    this.#contenders.set(key, (this.#contenders.get(key) ?? 0) + 1);
   }
 
   /** The key's history is deleted with its last contender. */

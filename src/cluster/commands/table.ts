@@ -92,8 +92,9 @@ export interface CommandRule<C extends Command = Command> {
 // These functions build the subjects of the rows below.
 const task = ({ taskId }: { readonly taskId: string }): Subject => ({ kind: 'task', id: taskId });
 const node = ({ nodeId }: { readonly nodeId: string }): Subject => ({ kind: 'node', id: nodeId });
-const queue = (id: string | null): Subject =>
+const queue = ({ queue: id }: { readonly queue: string | null }): Subject =>
   id === null ? { kind: 'cluster', id: '' } : { kind: 'queue', id };
+const queueByName = ({ name }: { readonly name: string }): Subject => ({ kind: 'queue', id: name });
 const byId =
   (kind: string) =>
   ({ id }: { readonly id: string }): Subject => ({ kind, id });
@@ -166,39 +167,26 @@ const COMMANDS: {
   },
   expireOldLeases: { apply: expireOldLeases, subject: cluster, silent: true },
 
-  pause: {
-    apply: pause,
-    subject: (command) => queue(command.queue),
-    permit: checkQueue,
-  },
+  pause: { apply: pause, subject: queue, permit: checkQueue },
   resume: {
     apply: (context, command) =>
       command.after === undefined
         ? resume(context, command.queue)
         : resumeAfter(context, command.queue, command.after),
-    subject: (command) => queue(command.queue),
+    subject: queue,
     permit: checkQueue,
   },
-  pauseGroup: { apply: pauseGroup, subject: (command) => queue(command.queue), permit: checkQueue },
-  resumeGroup: {
-    apply: resumeGroup,
-    subject: (command) => queue(command.queue),
-    permit: checkQueue,
-  },
-  upsertQueue: { apply: upsertQueue, subject: ({ name }) => queue(name), permit: checkQueue },
+  pauseGroup: { apply: pauseGroup, subject: queue, permit: checkQueue },
+  resumeGroup: { apply: resumeGroup, subject: queue, permit: checkQueue },
+  upsertQueue: { apply: upsertQueue, subject: queueByName, permit: checkQueue },
   resetQueue: {
     apply: (context, { name }) => resetQueue(context, name),
-    subject: ({ name }) => queue(name),
+    subject: queueByName,
     permit: checkQueue,
   },
 
   registerNode: { apply: registerNode, subject: node, actor: () => WORKER_OF_NODE },
-  report: {
-    apply: (context, command) =>
-      report(context, command.nodeId, command.session, command.items, command.volumes),
-    subject: node,
-    actor: () => WORKER_OF_NODE,
-  },
+  report: { apply: report, subject: node, actor: () => WORKER_OF_NODE },
   setDraining: { apply: setDraining, subject: node },
   loseNode: { apply: loseNode, subject: node },
   removeNode: { apply: removeNode, subject: node },

@@ -56,7 +56,10 @@ export function explainSuspension(
   task: Task,
   { time }: { time(at: ClusterTime): string },
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> {
-  if (task.status.closing !== null) return explainClosing(state, task);
+  const waitsFor = listOpenChildren(state, task)
+    .slice(0, MAX_LISTED)
+    .map(({ id }) => id);
+  if (task.status.closing !== null) return explainClosing(task, waitsFor);
 
   const waits = state.histories.listWaits(task.id);
   const until = waits.reduce((first, wait) => Math.min(first, wait.until), FOREVER);
@@ -75,16 +78,11 @@ export function explainSuspension(
   return {
     summary: `Suspended, and not using a worker slot. It waits for ${describeWaits(waits)}${limit}.`,
     unblock: waits.slice(0, MAX_LISTED).map(toAdvice),
-    waitsFor: listOpenChildren(state, task)
-      .slice(0, MAX_LISTED)
-      .map(({ id }) => id),
+    waitsFor,
   };
 }
 
-function explainClosing(state: ClusterState, task: Task) {
-  const waitsFor = listOpenChildren(state, task)
-    .slice(0, MAX_LISTED)
-    .map(({ id }) => id);
+function explainClosing(task: Task, waitsFor: string[]) {
   return {
     summary: `It will finish as ${task.status.closing?.state} when its cancelled children have stopped.`,
     unblock: [

@@ -25,6 +25,7 @@ import {
   addUsage,
   canEverFit,
   canPlace,
+  copyLoad,
   countDevices,
   createLoad,
   hasReleased,
@@ -177,8 +178,7 @@ export class NodeIndex {
 
     const indexed = this.#nodes.get(node) ?? this.#add(node);
     const before = indexed.load;
-    const load = createLoad(node);
-    addLoad(load, node);
+    const load = copyLoad(node);
     if (inFlight !== null) addLoad(load, inFlight);
 
     const hasChanged = indexed.revision !== node.revision;

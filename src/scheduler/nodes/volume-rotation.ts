@@ -14,10 +14,9 @@ import { mounts } from '../../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { isSuitable } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import { NO_VOLUMES, type StoredRun } from '../../model/task.js';
-import { createSpec, withOptions } from '../../model/tasks/spec.js';
+import type { NodeId } from '../../model/ids.js';
 import type { Volume } from '../../model/volume.js';
+import { withoutVolumes } from './volume-nodes.js';
 
 /** How long a node keeps a volume while another node also has tasks for that volume. */
 export const TURN_MS = 5000;
@@ -38,11 +37,8 @@ interface Demand {
 }
 
 /** Whether the node could run the tasks of the class if it had their volumes. */
-function canRun(node: NodeEntry, { run, options }: SchedulingClass): boolean {
-  const spec = withOptions(createSpec('' as TaskId, run as StoredRun), {
-    ...options,
-    volumes: NO_VOLUMES,
-  });
+function canRun(node: NodeEntry, taskClass: SchedulingClass): boolean {
+  const spec = withoutVolumes(taskClass);
   return !node.paused && node.capacity.slots > 0 && isSuitable(node, spec);
 }
 

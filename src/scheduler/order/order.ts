@@ -200,18 +200,16 @@ export class TaskOrder {
   /**
    * Adds the due tasks of a class. They come from three sources: the tasks without a group, the
    * *open* lanes, whose groups may start a task, and the lanes that are about to open. A class may
-   * be added at any time during a pass, and adding it again does nothing. Returns false if the call
-   * adds no tasks.
+   * be added at any time during a pass, and adding it again does nothing.
    */
-  add(schedulingClass: SchedulingClass): boolean {
+  add(schedulingClass: SchedulingClass): void {
     const queue = this.#getQueue(schedulingClass.queueEntry.name);
-    if (queue.allowed <= 0 || this.#isSkippedByClass.has(schedulingClass)) return false;
+    if (queue.allowed <= 0 || this.#isSkippedByClass.has(schedulingClass)) return;
     this.#isSkippedByClass.set(schedulingClass, false);
 
     const { priorityQueues, openLanes } = schedulingClass;
     const freed = this.#freedLanes.get(schedulingClass) ?? [];
-    const hasUngrouped =
-      priorityQueues.length > 0 &&
+    if (priorityQueues.length > 0)
       this.#addStream(queue, ungroupedTasks(schedulingClass), schedulingClass, schedulingClass);
     if (openLanes.first !== undefined) {
       const rest = openLanes.sorted();
@@ -220,7 +218,6 @@ export class TaskOrder {
     for (const lane of freed) this.#addLane(queue, lane);
 
     this.#rankQueue(queue);
-    return hasUngrouped || openLanes.first !== undefined || freed.length > 0;
   }
 
   /** Adds the classes with a lane that is about to open. */
@@ -404,19 +401,18 @@ export class TaskOrder {
       this.#addStream(queue, [first].values(), schedulingClass, schedulingClass);
   }
 
-  /** Adds tasks of one group and class. Returns false if none of them is left to place. */
+  /** Adds tasks of one group and class, unless none of them is left to place. */
   #addStream(
     queue: PassQueue,
     rest: Stream['rest'],
     requirements: Requirements,
     schedulingClass: SchedulingClass | null,
-  ): boolean {
+  ): void {
     const task = this.#nextTask(rest);
-    if (task === null) return false;
+    if (task === null) return;
     const group = this.#getGroup(queue, task.own.group, (task as TaskEntry).lane?.group);
     group.streams.push({ task, requirements, schedulingClass, rest });
     rankGroup(queue, group);
-    return true;
   }
 
   /** The next task that no batch in flight assigns, or null. */

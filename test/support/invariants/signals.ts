@@ -1,7 +1,7 @@
 import { decodeRecord } from '../../../src/cluster/codec/records.js';
 import { positionKey, rowKey } from '../../../src/cluster/state/steps/records.js';
-import { plainBytes } from '../../../src/cluster/state/steps/value-bytes.js';
 import type { HistoryHeader, HistoryTables } from '../../../src/model/steps/stored-history.js';
+import { plainBytes } from '../../../src/model/tasks/payload-size.js';
 import { invariant } from '../../../src/model/util/invariant.js';
 
 /** Recounts the unused signals of a history, and their bytes, from its records. */

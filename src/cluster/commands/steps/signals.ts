@@ -8,12 +8,11 @@ import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.j
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.js';
 import { type HistoryTables, signalKey } from '../../../model/steps/stored-history.js';
 import { hasUndoBegun } from '../../../model/steps/undo.js';
-import { compressedBytes } from '../../../model/tasks/payload-size.js';
+import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
 import { hasRule } from '../../../model/versions.js';
 import { findTask } from '../../queries/views.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.js';
-import { plainBytes } from '../../state/steps/value-bytes.js';
 import { fitsHistory, hasRoomForSignal } from './size-limits.js';
 import { readEnding } from './undo.js';
 import { endWait } from './waits.js';

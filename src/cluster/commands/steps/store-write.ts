@@ -20,10 +20,9 @@ import {
   type HistoryHeader,
 } from '../../../model/steps/stored-history.js';
 import type { TaskTemplate } from '../../../model/task.js';
-import { compressedBytes } from '../../../model/tasks/payload-size.js';
+import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.js';
-import { plainBytes } from '../../state/steps/value-bytes.js';
 import { countStepTry, isPostponement } from '../queues/failure-rate.js';
 import { judgeStepTry } from '../services/probation.js';
 import { cancel } from '../tasks/finish.js';

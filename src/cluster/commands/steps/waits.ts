@@ -21,7 +21,7 @@ import {
 } from '../../../model/steps/stored-history.js';
 import type { Task } from '../../../model/task.js';
 import type { SerializedValue } from '../../../model/tasks/payload.js';
-import { compressedBytes } from '../../../model/tasks/payload-size.js';
+import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
 import { getCause } from '../../../model/workflow.js';
 import { nextWaitEndsAt } from '../../queries/steps/due-waits.js';
 import { updateRetrying } from '../../state/queues/retrying.js';
@@ -35,7 +35,6 @@ import {
   putRow,
   readEntry,
 } from '../../state/steps/records.js';
-import { plainBytes } from '../../state/steps/value-bytes.js';
 import { changeTask } from '../../state/tasks/change.js';
 import { findRemains } from '../../state/tasks/finished.js';
 import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.js';

@@ -9,13 +9,14 @@
  */
 
 import type {
+  CommandOf,
   Outcome,
   ReportDecision,
   ReportItem,
   ReportVerdict,
   WriteReceipt,
 } from '../../../model/command.js';
-import type { NodeId, Session } from '../../../model/ids.js';
+import type { NodeId } from '../../../model/ids.js';
 import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../../model/task.js';
 import {
   getOpenPreemption,
@@ -25,7 +26,6 @@ import {
 } from '../../../model/tasks/attempts.js';
 import { isJob } from '../../../model/tasks/kind.js';
 import { unreachable } from '../../../model/util/invariant.js';
-import type { VolumeRef } from '../../../model/volume.js';
 import { ENDING_CODES } from '../../../model/workflow.js';
 import { sameJson } from '../../codec/json.js';
 import { isUnprovenFor } from '../../queries/services/probation.js';
@@ -61,10 +61,7 @@ const MAX_REVOCATION_CHARS = 200;
 /** Rejects reports under an old session or from a lost node: the worker must register again. */
 export function report(
   context: ApplyContext,
-  nodeId: NodeId,
-  session: Session,
-  items: readonly ReportItem[],
-  volumes?: readonly VolumeRef[],
+  { nodeId, session, items, volumes }: CommandOf<'report'>,
 ): Outcome {
   const node = context.state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };

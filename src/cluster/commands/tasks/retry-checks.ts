@@ -146,10 +146,10 @@ function checkRetrySpace(state: ClusterState, finished: Task, fresh = false): Ou
   const needsRoom =
     finished.options.kind === 'job' && findOwnHalt(state, finished.id) === undefined;
 
-  const spaceError =
+  return (
     checkTaskSpace(state, bytes, bytesOnDisk, droppableBytes(finished)) ??
-    (needsRoom ? checkQueueSpace(state.queues, queueOf(finished)) : null);
-  return spaceError;
+    (needsRoom ? checkQueueSpace(state.queues, queueOf(finished)) : null)
+  );
 }
 
 /**

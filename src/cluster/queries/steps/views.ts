@@ -5,9 +5,9 @@ import { isWait, type VIEW_KINDS } from '../../../model/steps/history.js';
 import type { HistoryHeader } from '../../../model/steps/stored-history.js';
 import type { Task } from '../../../model/task.js';
 import type { SerializedValue } from '../../../model/tasks/payload.js';
+import { plainBytes } from '../../../model/tasks/payload-size.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { headerOf, readEntry, readRow } from '../../state/steps/records.js';
-import { plainBytes } from '../../state/steps/value-bytes.js';
 import type { Reader } from '../workflows/workflows.js';
 
 /** A CheckpointView (src/protocol) in cluster time, without its empty fields. */

@@ -1,13 +1,11 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/task.js';
 import { getCause } from '../../../model/workflow.js';
-import { findHead, readPack } from '../../state/tasks/finished.js';
+import { findHead, OR_NEWER, readPack } from '../../state/tasks/finished.js';
 import { causeHash, hasHash } from '../../state/tasks/pack-header.js';
 import type { Reader } from '../workflows/workflows.js';
 
 const MAX_READ_PACKS = 16;
-/** If no pack has the wanted task, `findHead` returns the next newer pack. */
-const OR_NEWER = 1;
 
 /**
  * Finds the tasks that have ended because of the task `cause`, such as the dependents of a failed

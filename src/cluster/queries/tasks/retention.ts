@@ -12,6 +12,7 @@ import { isKeptByHalt } from '../../state/queues/ordered-groups.js';
 import type { ClusterState } from '../../state/state.js';
 import {
   findHead,
+  OR_NEWER,
   type OutcomeCounts,
   type RecordLookup,
   readPack,
@@ -27,8 +28,6 @@ const MAX_READ_PACKS = 64;
 const MAX_CHECKED_GROUPS = 5000;
 
 const FIRST_SEQ = 1;
-/** If no pack has the wanted slot, `findHead` returns the next newer pack. */
-const OR_NEWER = 1;
 
 /** The slots for one `purge` command. */
 export interface PurgeSlice {

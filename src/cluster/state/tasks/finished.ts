@@ -150,7 +150,8 @@ export class Slot {
   }
 }
 
-const TOWARDS_NEWER = 1;
+/** If no pack has the wanted task, `findHead` returns the next newer pack. */
+export const OR_NEWER = 1;
 /** The writes of the state are numbered from 1. */
 const ALREADY_DURABLE = 0;
 
@@ -164,7 +165,7 @@ export function listSlots(
   const listed = new Set(seqs);
   let next: number | undefined = upTo > 0 ? 1 : seqs[0];
   while (next !== undefined) {
-    const head = findHead(finished, next, TOWARDS_NEWER);
+    const head = findHead(finished, next, OR_NEWER);
     if (head === null) break;
 
     const { first, last } = head;

@@ -29,7 +29,7 @@ import { damaged, unrepairable } from './record.js';
 import { type RepairOptions, validateSlots } from './repair.js';
 
 /** The head of an open device, and where its next position goes. */
-interface OpenHead {
+export interface OpenHead {
   readonly head: Head;
   readonly headHash: number;
   /** The number of the newest position in the position file. */

@@ -23,7 +23,7 @@ import {
   type Term,
 } from '../raft/ids.js';
 import { type Device, toRange } from './device.js';
-import { recordDroppedTail } from './dropped-tail.js';
+import { type OpenHead, recordDroppedTail } from './dropped-tail.js';
 import { decodeHead, encodeHead, type Head, hashMeta, headHash } from './head.js';
 import type { ChainEnd } from './intact-log.js';
 import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
@@ -81,15 +81,9 @@ export interface EngineOptions {
 }
 
 /** The result of recovery. */
-export interface OpenResult {
+export interface OpenResult extends OpenHead {
   readonly identity: StorageIdentity;
   readonly firstBoot: boolean;
-  readonly head: Head;
-  readonly headHash: number;
-  /** The number of the newest entry of the position file. */
-  readonly slotSequence: number;
-  /** Which of the position file's two synced slots to write next. */
-  readonly nextSlot: 0 | 1;
   /** The newest entries of the log, up to `maxTailBytes`. */
   readonly tail: readonly Entry[];
   readonly configurations: readonly IndexedConfiguration[];

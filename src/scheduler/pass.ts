@@ -41,6 +41,7 @@ import type {
 } from '../cluster/state/entries.js';
 import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
 import { findQueue } from '../cluster/state/queues/table.js';
+import type { AssignedPair } from '../model/command.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { TaskSpec } from '../model/task.js';
@@ -56,11 +57,6 @@ import type { Bucket } from './order/class-index.js';
 import { ClassFeed } from './order/next-candidates.js';
 import type { NextTask, TaskOrder } from './order/order.js';
 import type { PassContext } from './pass-context.js';
-
-export interface Placement {
-  readonly taskId: TaskId;
-  readonly nodeId: NodeId;
-}
 
 /** In each pass, only this many blocked classes try to reserve a node. */
 const MAX_RESERVING_CLASSES = 32;
@@ -82,7 +78,7 @@ export class Pass {
   readonly #order: TaskOrder;
   readonly #feed: ClassFeed;
   readonly #search: NodeSearch;
-  readonly #pairs: Placement[];
+  readonly #pairs: AssignedPair[];
   /** The classes with a task that found no node, in order. */
   readonly #waitingClasses = new Set<Requirements>();
   /** The classes of which no further task can start in this pass. */
@@ -101,7 +97,7 @@ export class Pass {
   #mustRestart = false;
 
   /** Placements are appended to `pairs`. */
-  constructor(context: PassContext, order: TaskOrder, pairs: Placement[]) {
+  constructor(context: PassContext, order: TaskOrder, pairs: AssignedPair[]) {
     this.#context = context;
     this.#order = order;
     this.#pairs = pairs;

@@ -21,6 +21,7 @@
 
 import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
+import type { AssignedPair } from '../model/command.js';
 import type { NodeId } from '../model/ids.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { TaskSpec } from '../model/task.js';
@@ -39,7 +40,7 @@ import { NO_VERSION, NodeIndex } from './nodes/node-index.js';
 import { takesOneSlot } from './nodes/packing.js';
 import { ClassIndex } from './order/class-index.js';
 import { TaskOrder } from './order/order.js';
-import { Pass, type Placement } from './pass.js';
+import { Pass } from './pass.js';
 import type { PassContext } from './pass-context.js';
 import { Prefetcher } from './prefetch.js';
 import { Chains } from './prefetch-chains.js';
@@ -210,7 +211,7 @@ export class Scheduler implements PlacementObserver, PassContext {
    * the time of the state. The result must be applied or in flight before the next pass, or the
    * next pass will plan the same tasks again.
    */
-  plan(maxPairs: number, nowMs = this.state.nowMs): Placement[] {
+  plan(maxPairs: number, nowMs = this.state.nowMs): AssignedPair[] {
     const { state, classes, reservations } = this;
     const opened: Opening[] = [];
     // Each return before the classes are woken leaves work for another call.
@@ -361,7 +362,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   }
 
   /** Tasks that must run alone come first, because others would fill the nodes. */
-  #planQuarantined(maxPairs: number, nowMs: ClusterTime, opened: Opening[]): Placement[] {
+  #planQuarantined(maxPairs: number, nowMs: ClusterTime, opened: Opening[]): AssignedPair[] {
     const { state, nodes } = this;
     const { firm } = this.reservations;
     const before = firm.list('quarantine');

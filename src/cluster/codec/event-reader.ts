@@ -35,12 +35,7 @@ const STATE_BITS = 3;
 const STATE_MASK = 0b111;
 const STATES = new Map(Object.entries(TASK_STATE_CODES).map(([state, code]) => [code, state]));
 
-interface SubmittedTask {
-  readonly kind: string;
-  readonly id: string;
-  readonly handler: string | null;
-  readonly queue: string | null;
-}
+type SubmittedTask = Pick<Event, 'kind' | 'id' | 'handler' | 'queue'>;
 
 /** Reads one pack of events (event-writer.ts). The pack may grow between two reads. */
 export class EventReader {

@@ -51,14 +51,13 @@ import {
   NO_LOAD,
 } from '../../cluster/state/nodes/placement.js';
 import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
-import type { CommandOf } from '../../model/command.js';
+import type { AssignedPair, CommandOf } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/task.js';
 import { getOpenPreemption } from '../../model/tasks/attempts.js';
 import type { ClusterTime } from '../../model/time.js';
 import { groupBy } from '../../model/util/multimap.js';
 import { TaskOrder } from '../order/order.js';
-import type { Placement } from '../pass.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import {
   type Finding,
@@ -112,10 +111,10 @@ export class Preemptions {
   }
 
   /** Places the holders whose room is free now. Nothing else may be placed in the same pass. */
-  placeHolders(maxPairs: number, nowMs: ClusterTime): Placement[] {
+  placeHolders(maxPairs: number, nowMs: ClusterTime): AssignedPair[] {
     const { inFlight, reservations, isConnected } = this.#context;
     const { firm } = reservations;
-    const pairs: Placement[] = [];
+    const pairs: AssignedPair[] = [];
     const loads = new Map<NodeEntry, NodeLoad>();
 
     for (const { reservation, task } of this.#releaseBlocked(nowMs)) {

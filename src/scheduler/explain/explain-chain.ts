@@ -17,16 +17,11 @@ import {
 import { partsOf } from '../../model/access/scope.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
+import type { ExplainContext } from './context.js';
 
 const MAX_CHAIN = 100_000;
 const MAX_LISTED = 10;
-
-interface ChainContext {
-  canSee(queue: string): boolean;
-  time(at: ClusterTime): string;
-}
 
 /**
  * Explains a task that waits for other tasks. If A waits for B, and B waits for C, this follows the
@@ -36,7 +31,7 @@ interface ChainContext {
 export function explainChain(
   state: ClusterState,
   waiting: Task,
-  { canSee, time }: ChainContext,
+  { canSee, time }: ExplainContext,
   explainOne: (task: Task) => Explanation,
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> | null {
   const { graph, tasks } = state;

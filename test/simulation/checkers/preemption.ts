@@ -7,11 +7,10 @@ import {
 } from '../../../src/cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import type { CommandOf } from '../../../src/model/command.js';
+import type { AssignedPair, CommandOf } from '../../../src/model/command.js';
 import type { NodeId, TaskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/task.js';
 import { getStopCause, isAtMostOnce } from '../../../src/model/tasks/attempts.js';
-import type { Placement } from '../../../src/scheduler/pass.js';
 import { fail } from '../../support/simulated/failure.js';
 
 const RULE = 'preemption stops only what it must';
@@ -85,7 +84,7 @@ export class PreemptionChecker {
   }
 
   /** Call it with every plan, before that is applied. `isExact`: no batch is in flight. */
-  checkPlacements(pairs: readonly Placement[], nowMs: number, isExact: boolean): void {
+  checkPlacements(pairs: readonly AssignedPair[], nowMs: number, isExact: boolean): void {
     this.#update(nowMs);
     for (const [task, { node }] of this.#owed) {
       const added = pairs.flatMap(

@@ -10,13 +10,13 @@ import assert from 'node:assert/strict';
 import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
 import { toWorkflowTask, withLinks } from '../../../src/manager/tasks/dependencies.js';
-import type { Command } from '../../../src/model/command.js';
+import type { AssignedPair, Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { FullSpec } from '../../../src/model/task.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { bare, handler, item, register } from '../../support/cluster/replicas.js';
 import t from '../../support/exact-tap.js';
-import { type Placement, plan } from '../../support/scheduler/plan.js';
+import { plan } from '../../support/scheduler/plan.js';
 import { SimRandom } from '../../support/simulated/random.js';
 import { drawQueueSettings } from '../queues/settings.js';
 
@@ -117,7 +117,7 @@ function simulate(seed: number, groupedQueue?: string) {
   };
 
   /** The twin has applied all batches, so it must accept exactly what it would have planned. */
-  const compare = (pairs: readonly Placement[]): void => {
+  const compare = (pairs: readonly AssignedPair[]): void => {
     const expected = plan(twin.state, 100).map((pair) => pair.taskId);
     const [outcome] = twin.applyAt(at, { type: 'assign', pairs }).outcomes;
     const started = pairs.filter((_, i) => outcome?.code === 'assigned' && outcome.epochs[i]);

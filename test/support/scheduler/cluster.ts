@@ -1,10 +1,9 @@
 /** The real `apply` and scheduler of a build, without log, disk or network. */
 import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { Command } from '../../../src/model/command.js';
+import type { AssignedPair, Command } from '../../../src/model/command.js';
 import { nodeId, revision, taskId } from '../../../src/model/ids.js';
 import type { NodeSpec } from '../../../src/model/node.js';
-import type { Placement } from '../../../src/scheduler/pass.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { importBuilt } from '../import-built.js';
 
@@ -87,7 +86,7 @@ export class ReplayCluster {
   }
 
   /** Makes one plan and applies it. */
-  pass(): Placement[] {
+  pass(): AssignedPair[] {
     const pairs = this.scheduler.plan(MAX_PAIRS);
     if (pairs.length === 0) return pairs;
 
@@ -108,8 +107,8 @@ export class ReplayCluster {
   }
 
   /** Places everything that can start. */
-  place(): Placement[] {
-    const all: Placement[] = [];
+  place(): AssignedPair[] {
+    const all: AssignedPair[] = [];
     for (;;) {
       const pairs = this.pass();
       all.push(...pairs);

@@ -1,12 +1,10 @@
 import { anyPlaceable } from '../../../src/cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
+import type { AssignedPair } from '../../../src/model/command.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import type { ClusterTime } from '../../../src/model/time.js';
 import type { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
-import type { Placement } from '../../../src/scheduler/pass.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-
-export type { Placement };
 
 /** Whether a task waits for a node. A plan may still be empty if nothing fits. */
 export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state.queues);
@@ -18,7 +16,7 @@ export function plan(
   inFlight?: InFlight,
   isConnected?: (node: NodeId) => boolean,
   nowMs?: ClusterTime,
-): Placement[] {
+): AssignedPair[] {
   const budget = Number.POSITIVE_INFINITY;
   return new Scheduler(state, { inFlight, isConnected, budget }).plan(maxPairs, nowMs);
 }

@@ -18,7 +18,7 @@ import {
   satisfiesAll,
 } from '../../../src/cluster/state/nodes/placement.js';
 import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
-import type { Command } from '../../../src/model/command.js';
+import type { AssignedPair, Command } from '../../../src/model/command.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import {
@@ -33,7 +33,7 @@ import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { bare, Cluster, Replica, register, submit } from '../../support/cluster/replicas.js';
 import t from '../../support/exact-tap.js';
-import { hasPlaceable, type Placement, plan } from '../../support/scheduler/plan.js';
+import { hasPlaceable, plan } from '../../support/scheduler/plan.js';
 import { slow } from '../../support/slow.js';
 
 /** Plans without applying the plan, and returns the pairs as "task:node". */
@@ -278,7 +278,7 @@ t.test('a constraint that selects hundreds of nodes by a label with many values'
 });
 
 /** A naive reference scheduler that tries every task on every node, until task `stopAtId`. */
-function naivePlan(state: ClusterState, maxPairs: number, stopAtId?: string): Placement[] {
+function naivePlan(state: ClusterState, maxPairs: number, stopAtId?: string): AssignedPair[] {
   const left = new Map(
     [...state.nodes.values()].map((node) => [
       node,
@@ -299,7 +299,7 @@ function naivePlan(state: ClusterState, maxPairs: number, stopAtId?: string): Pl
         .map((name) => (capacity[name] - used[name]) / capacity[name]),
     );
 
-  const pairs: Placement[] = [];
+  const pairs: AssignedPair[] = [];
   for (const task of pending) {
     if (pairs.length >= maxPairs || task.id === stopAtId) break;
     const [best] = [...left.values()]

@@ -1,6 +1,7 @@
 /** An application that embeds the agent of its machine. Its parent calls its client by messages. */
 import { join } from 'node:path';
 import handlers from './handlers.js';
+import sagaHandlers from './saga-handlers.js';
 
 export interface Call {
   readonly id: number;
@@ -12,7 +13,7 @@ export interface Call {
 const { startAgent } = await import(join(import.meta.dirname, 'quorate/dist/lib/agent.js'));
 const { client, failed, close } = await startAgent({
   dataDir: join(import.meta.dirname, 'data'),
-  handlers,
+  handlers: { ...handlers, ...sagaHandlers },
   manager: { upgradeAfter: process.argv[2] },
 });
 

@@ -8,7 +8,8 @@ import { temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
 import type { Call } from './agent-app.js';
-import { Machine, type Release, readReleaseNumber } from './machine.js';
+import { Machine, type Release, readReleaseNumber, toOtherRelease } from './machine.js';
+import { readSagaFile, SagaWorkload } from './saga-workload.js';
 import { Workload } from './workload.js';
 
 t.setTimeout(0);
@@ -52,6 +53,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
 
   let app = await start('1d');
   const work = new Workload(folder, toRemoteClient(app));
+  const sagas = new SagaWorkload(work.client, () => readSagaFile(folder));
   const listNodes = async () => (await work.client.nodes.list()).map(({ id }) => id);
   const nodes = await waitFor('the node', async () => {
     const ids = await listNodes();
@@ -65,15 +67,18 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
       if (!overlaps) await stop(previous);
       app = await start(upgradeAfter);
       work.client = toRemoteClient(app);
+      sagas.client = work.client;
       await work.addLoad();
       if (overlaps) await stop(previous);
     });
   };
 
   const changeRelease = async (release: Release, upgradeAfter: string): Promise<void> => {
-    await work.startEndless(release === 'new' ? 'old' : 'new');
+    await work.startEndless(toOtherRelease(release));
+    await sagas.begin(toOtherRelease(release));
     machine.install(release);
     await restart(upgradeAfter);
+    await sagas.resume(t);
     await work.enterStage(t, release);
     t.match(await work.client.cluster.get(), { version: readReleaseNumber(release) });
   };

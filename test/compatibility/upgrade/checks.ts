@@ -1,5 +1,5 @@
 import { type ListParts, REPLICATION } from '../../runner/checks/part.js';
-import { DOCKER } from '../../runner/checks/tools.js';
+import { DOCKER, MACHINES } from '../../runner/checks/tools.js';
 
 export const listParts: ListParts = () => [
   {
@@ -8,7 +8,7 @@ export const listParts: ListParts = () => [
     tier: 'gate',
     guards: [...REPLICATION, 'test/compatibility/upgrade', 'bench/baseline'],
     command: ['bash', 'test/compatibility/upgrade/run.sh'],
-    tools: [...DOCKER, 'traefik', 'pebble', 'minio', 'git'],
+    tools: [...DOCKER, ...MACHINES, 'traefik', 'pebble', 'minio', 'git'],
     variables: ['BASE', 'BASE_BUILD'],
   },
 ];

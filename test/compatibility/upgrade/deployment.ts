@@ -9,13 +9,10 @@ import { temporary } from '../../support/e2e/cluster.js';
 import { addImage, writeApiCertificate } from '../../support/e2e/https.js';
 import type { Test } from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
-import { BUILDS, Machine, type Release, toMain } from './machine.js';
+import { BUILDS, importSdk, Machine, type Release, toMain } from './machine.js';
 
 export const MANAGERS = [1, 2, 3];
 const SLOTS = 20;
-
-const importSdk = (release: Release): Promise<typeof Sdk> =>
-  import(join(BUILDS[release], 'dist/lib/client.js'));
 
 export type Deployment = Awaited<ReturnType<typeof startDeployment>>;
 

@@ -1,8 +1,11 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import type * as Sdk from '../../../src/client/index.js';
 import { packageRoot } from '../../support/package-root.js';
 
 export type Release = 'old' | 'new';
+
+export const toOtherRelease = (release: Release): Release => (release === 'old' ? 'new' : 'old');
 
 function getBuild(variable: string): string {
   const folder = process.env[variable];
@@ -15,6 +18,9 @@ export const BUILDS: Record<Release, string> = { old: getBuild('BASE_BUILD'), ne
 
 /** The script of a build's `quorate` command. */
 export const toMain = (build: string): string => join(build, 'dist/bin/quorate.js');
+
+export const importSdk = (release: Release): Promise<typeof Sdk> =>
+  import(join(BUILDS[release], 'dist/lib/client.js'));
 
 export const readReleaseNumber = (release: Release): string =>
   JSON.parse(readFileSync(join(BUILDS[release], 'package.json'), 'utf8')).version;
@@ -31,7 +37,7 @@ export class Machine {
     this.main = join(this.folder, 'quorate/dist/bin/quorate.js');
     mkdirSync(this.folder);
     writeFileSync(join(this.folder, 'package.json'), '{ "type": "module" }');
-    for (const file of ['handlers.js', 'agent-app.js'])
+    for (const file of ['handlers.js', 'saga-handlers.js', 'agent-app.js'])
       cpSync(join(import.meta.dirname, file), join(this.folder, file));
     this.install('old');
   }

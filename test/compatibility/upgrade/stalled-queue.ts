@@ -1,6 +1,7 @@
 /** A channel keeps its open problem through an upgrade, a rollback and a second upgrade. */
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
+import type { AlertCode } from '../../../src/model/alert-kinds.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { quorate } from '../../chaos/upgrade.js';
 import { temporary } from '../../support/e2e/cluster.js';
@@ -9,6 +10,7 @@ import t, { type Test } from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
 import { waitFor } from '../../support/wait.js';
 import { Machine, type Release, readReleaseNumber } from './machine.js';
+import type { Trip } from './saga-handlers.js';
 
 t.setTimeout(0);
 
@@ -21,7 +23,7 @@ interface ReceivedAlert {
 }
 
 /** Starts a manager, a worker and the receiver of a channel. The worker keeps the old release. */
-async function startCluster(t: Test) {
+async function startCluster(t: Test, handlers = 'handlers.js') {
   const folder = temporary(t);
   const [machine, workerMachine] = [new Machine(folder, 'm1'), new Machine(folder, 'w1')];
   const receiver = await startReceiver(t);
@@ -30,7 +32,7 @@ async function startCluster(t: Test) {
     workers: ['w1'],
     // The skipped time must neither end the worker's lease nor finish the upgrade.
     managerArgs: ['--lease', '10m', '--worker-heartbeat', '200ms', '--upgrade-after', '7d'],
-    workerArgs: ['--handlers', join(workerMachine.folder, 'handlers.js')],
+    workerArgs: ['--handlers', join(workerMachine.folder, handlers)],
     nodeArgs: ['--import', join(import.meta.dirname, 'skip-minutes.js')],
     directory: folder,
     mainOf: (name) => (name === 'manager 1' ? machine : workerMachine).main,
@@ -45,18 +47,20 @@ async function startCluster(t: Test) {
       .to(path)
       .flatMap(({ body }): ReceivedAlert[] => JSON.parse(body).alerts)
       .map(({ labels, status }) => `${labels.alertname} ${status}`)
-      .filter((text) => text.startsWith('queue'));
+      .filter((text) => /^(queue|undo)/.test(text));
 
   return {
     cluster,
     machine,
+    workerMachine,
     listReceived,
 
-    async setChannel(path: string): Promise<void> {
+    async setChannel(path: string, exclude: AlertCode[] = []): Promise<void> {
       await cluster.client.channels.upsert('ops', {
         format: 'alertmanager',
         url: receiver.url(path),
         include: ['queuePaused'],
+        exclude,
       });
     },
 
@@ -119,4 +123,39 @@ async function checkRollback(t: Test): Promise<void> {
   t.equal((await client.getTask('hung')).attempts.length, 1, 'one attempt has hung throughout');
 }
 
+/** 0.12.0 does not know the codes `undoOutstanding` and `managerLinkBroken`. */
+async function checkUnknownAlert(t: Test): Promise<void> {
+  const { cluster, workerMachine, listReceived, setChannel, changeRelease, skipTimeUntil } =
+    await startCluster(t, 'saga-handlers.js');
+  const { client } = cluster;
+  const checkOldCommands = async (): Promise<void> => {
+    t.match(await quorate(workerMachine, cluster, ['status']), { stdout: /m1/, stderr: '' });
+    t.match(await quorate(workerMachine, cluster, ['notify']), { code: 0, stdout: /ops/ });
+  };
+
+  const trip: Trip = { fails: true, obstacle: 'bug', first: readReleaseNumber('old') };
+  const { id } = await client.submit('trip', trip);
+  t.match(await client.waitFor(id), { undo: 'outstanding' });
+
+  await changeRelease('new');
+  await setChannel('/first', ['managerLinkBroken']);
+  await skipTimeUntil('/first', 'undoOutstanding firing');
+  await checkOldCommands();
+
+  await changeRelease('old');
+  await client.queues.pause('reports');
+  await skipTimeUntil('/first', 'queuePaused firing');
+  t.notOk(listReceived('/first').includes('undoOutstanding resolved'), 'the refund is still owed');
+  await checkOldCommands();
+  await setChannel('/second');
+
+  await changeRelease('new');
+  await skipTimeUntil('/second', 'undoOutstanding firing');
+}
+
 t.test('a channel survives a rollback while a queue is stalled', { timeout: 0 }, checkRollback);
+t.test(
+  'a channel survives a rollback while an undoing is outstanding',
+  { timeout: 0 },
+  checkUnknownAlert,
+);

@@ -6,6 +6,7 @@ import type { Test } from '../../support/exact-tap.js';
 import { createWait } from '../../support/wait.js';
 import { Ledger } from './ledger.js';
 import type { Release } from './machine.js';
+import { SAGA_QUEUE } from './saga-workload.js';
 
 /** By queue. Periods above a minute are quotas. */
 const RATE_LIMITS = {
@@ -214,7 +215,8 @@ export class Workload {
       ),
     );
 
-    const tasks = await client.listTasks();
+    // Sagas fail on purpose, and have a judge of their own.
+    const tasks = (await client.listTasks()).filter(({ queue }) => queue !== SAGA_QUEUE);
     const { faults, repeats } = ledger.judge(tasks);
     t.same(faults.slice(0, 10), [], `${tasks.length} tasks, with ${faults.length} faults`);
     t.ok(

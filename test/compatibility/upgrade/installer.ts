@@ -1,0 +1,129 @@
+/**
+ * The previous release's `quorate cluster apply` creates a cluster on machines with systemd. This
+ * build's command takes that cluster up, back and up again, while sagas keep coming.
+ */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Bed, runInBed } from '../../e2e/installer/bed.js';
+import { type Entry, writeClusterFile } from '../../e2e/installer/package.js';
+import t from '../../support/exact-tap.js';
+import { containing } from '../../support/pattern.js';
+import {
+  BUILDS,
+  importSdk,
+  type Release,
+  readReleaseNumber,
+  toMain,
+  toOtherRelease,
+} from './machine.js';
+import { SagaWorkload } from './saga-workload.js';
+import { repeat } from './workload.js';
+
+const PREPARE = `#!/bin/sh -e
+mkdir -p /srv/shop
+install -m 666 /dev/null /srv/saga-effects
+ln -s /opt/quorate/current/node_modules/quorate /srv/shop/quorate
+echo '{ "type": "module" }' > /srv/shop/package.json
+cat > /srv/shop/handlers.js <<'END'
+${readFileSync(join(import.meta.dirname, 'saga-handlers.js'), 'utf8')}
+END
+`;
+
+/** Uses npm itself, because the name and the list of files differ between the releases. */
+async function pack(bed: Bed, release: Release): Promise<string> {
+  const flags = ['--ignore-scripts', '--offline', '--silent'];
+  const { code, stdout, stderr } = await bed.run('npm', ['pack', BUILDS[release], ...flags]);
+  if (code !== 0) throw new Error(`npm pack has failed: ${stderr}`);
+  return `./${stdout.trim()}`;
+}
+
+await runInBed(async (bed) => {
+  const roles = { a1: 'agent', a2: 'agent', m3: 'manager', w4: 'worker' } as const;
+  const entries: Entry[] = await Promise.all(
+    Object.entries(roles).map(async ([name, role]) => ({ machine: await bed.add(name), role })),
+  );
+  const machines = entries.map(({ machine }) => machine);
+  const nodes = ['a1', 'a2', 'w4'];
+  const runEverywhere = (script: string) => Promise.all(machines.map((each) => each.run(script)));
+
+  writeFileSync(join(bed.home, 'prepare.sh'), PREPARE);
+  const packages = { old: await pack(bed, 'old'), new: await pack(bed, 'new') };
+  const settings = { handlers: '/srv/shop/handlers.js', slots: 20, drainTimeout: '1s' };
+
+  /** `command` is the release on the user's computer. */
+  async function run(command: Release, ...args: string[]) {
+    const result = await bed.run(process.execPath, [toMain(BUILDS[command]), ...args]);
+    console.log(`${result.stdout}${result.stderr}`.replace(/^/gm, '# '));
+    return result;
+  }
+  function apply(command: Release, release: Release, ...flags: string[]) {
+    writeClusterFile(
+      bed,
+      { package: packages[release], prepare: './prepare.sh', settings },
+      entries,
+    );
+    return run(command, 'cluster', 'apply', 'cluster.yaml', ...flags);
+  }
+  const UNCHANGED = { code: 0, stdout: containing('nothing to change') };
+
+  await t.test('the old command creates the cluster, and the new command accepts it', async (t) => {
+    t.match(await apply('old', 'old', '--create'), { code: 0 });
+    t.match(await apply('new', 'old'), UNCHANGED);
+  });
+
+  await t.test('the old command refuses the renamed package, as the guide says', async (t) => {
+    t.match(await apply('old', 'new'), { code: 2, stderr: containing('is not a release') });
+  });
+
+  const login = JSON.parse(readFileSync(join(bed.home, '.config/quorate/contexts.json'), 'utf8'));
+  const { QuorateClient } = await importSdk('old');
+  const client = new QuorateClient({
+    managers: machines.slice(0, 3).map(({ address }) => `https://${address}:7101`),
+    token: login.contexts[login.current].token,
+  });
+
+  // Each saga stays on one node, so the order of its effects is that of one machine's file.
+  const readEffects = () =>
+    machines
+      .map(({ pid }) => readFileSync(`/proc/${pid}/root/srv/saga-effects`, 'utf8'))
+      .map((text) => text.slice(0, text.lastIndexOf('\n') + 1))
+      .join('');
+  const sagas = new SagaWorkload(client, readEffects);
+
+  await t.test('the cluster goes up, back and up again', async (t) => {
+    const stopLoad = repeat(t, 1000, () => Promise.all(nodes.map((node) => sagas.addLoad(node))));
+
+    for (const release of ['new', 'old', 'new'] as const) {
+      await Promise.all(nodes.map((node) => sagas.begin(toOtherRelease(release), node)));
+      t.match(await apply('new', release), { code: 0, stderr: '' });
+      for (const version of await runEverywhere('quorate --version'))
+        t.match(version, containing(readReleaseNumber(release)));
+      await sagas.resume(t);
+
+      t.match(await apply(release, release), UNCHANGED);
+      t.match(await run(release, 'verify'), { code: 0 });
+    }
+
+    t.match(await run('new', 'upgrade', 'finish'), { code: 0 });
+    const { count, errors } = await stopLoad();
+    t.same(errors.slice(0, 10), [], `${errors.length} of ${count} rounds of submits have failed`);
+    await sagas.judgeLoad(t);
+  });
+
+  await t.test('after the finish, neither command installs the old release', async (t) => {
+    for (const command of ['new', 'old'] as const)
+      t.match(await apply(command, 'old'), { code: 1, stderr: containing('cannot read the data') });
+    t.match(await apply('new', 'new'), UNCHANGED);
+  });
+
+  await t.test('the nodes have kept their names, and nothing has crashed', async (t) => {
+    const found = (await client.nodes.list()).map(({ id, state, crashes }) => [id, state, crashes]);
+    t.same(
+      found,
+      nodes.map((id) => [id, 'ready', undefined]),
+    );
+    for (const restarts of await runEverywhere("systemctl show 'quorate-*' -p NRestarts --value"))
+      t.equal(restarts, '0\n');
+  });
+  await client.close();
+});

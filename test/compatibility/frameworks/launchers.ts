@@ -67,11 +67,11 @@ export async function checkNodemon(project: Project): Promise<void> {
   }
 }
 
-/** Only the main thread, and the second try of a missing module, may load all of `--import`. */
+/** Only the main thread and the three threads for handlers may load the modules of `--import`. */
 export async function checkTsxThreads({ run }: Project): Promise<void> {
   const flags = '--import tsx --import=./preload.js';
   for (const node of [`node ${flags}`, `NODE_OPTIONS='${flags}' node`]) {
     const { stdout } = await run(`-C launchers ${node} threads.ts`);
-    assert.equal(stdout, 'loaded '.repeat(2), node);
+    assert.equal(stdout, 'loaded '.repeat(4), node);
   }
 }

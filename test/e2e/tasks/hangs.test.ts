@@ -270,29 +270,27 @@ const withPreload = (code: string, module = APP): string[] => [
 ];
 const OPEN_PORT = 'process.getBuiltinModule("net").createServer().listen("socket")';
 
-t.test('a module of --import runs only once if the handlers do not need it', async (t) => {
-  const codes = [
-    '',
+t.test('threads load the modules of --import, unless such a module fails there', async (t) => {
+  const cases = [
+    { code: '', isPreloaded: true },
     // A thread may not change the directory.
-    'process.chdir(".")',
-    OPEN_PORT,
-    `${OPEN_PORT}.on("error", () => process.exit(1))`,
+    { code: 'process.chdir(".")', isPreloaded: false },
+    { code: OPEN_PORT, isPreloaded: false },
+    { code: `${OPEN_PORT}.on("error", () => process.exit(1))`, isPreloaded: false },
   ];
-  for (const code of codes) {
-    const { client } = await start(t, withPreload(code), /is registered/);
+  for (const { code, isPreloaded } of cases) {
+    const { client, app } = await start(t, withPreload(code), /is registered/);
 
-    t.same(await client.run('describeThread'), { script: 'string', isPreloaded: false }, code);
+    t.same(await client.run('describeThread'), { script: 'string', isPreloaded }, code);
+    t.equal(app.getOutput().includes('isMainThread'), !isPreloaded);
   }
 });
 
-t.test('threads load the modules of --import if the handlers need them', async (t) => {
+t.test('if the handlers need a module that fails in a thread, both errors are shown', async (t) => {
   const module = join(temporary(t), 'handlers.mjs');
   writeFileSync(module, `preloaded;\nexport { default } from '${pathToFileURL(APP)}';`);
 
-  const { client } = await start(t, withPreload('', module), /is registered/);
-  t.same(await client.run('describeThread'), { script: 'string', isPreloaded: true });
-
-  await start(t, withPreload(OPEN_PORT, module), /preloaded is not defined.*--import.*EADDRINUSE/);
+  await start(t, withPreload(OPEN_PORT, module), /EADDRINUSE.*--import.*preloaded is not defined/);
 });
 
 t.test("an agent's manager skips the --import of NODE_OPTIONS if it can", async (t) => {

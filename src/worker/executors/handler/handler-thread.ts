@@ -81,7 +81,7 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
 
 /**
  * A module of `--import` learns that its port is taken only after it has looked up its host. That
- * error must end this thread before the thread is ready, so that the worker does not start.
+ * error must end this thread before the thread is ready, so that the pool can skip the module.
  */
 async function untilPortsAreOpen(): Promise<void> {
   do await sleep(systemClock, 1);

@@ -7,7 +7,7 @@ const isAtLeast = (version: string): boolean =>
 export const listNodeFlags = (): string =>
   [...process.execArgv, process.env['NODE_OPTIONS']].join(' ');
 
-/** Gives a thread the tsx of `--import tsx`, without the other modules of `--import`. */
+/** Gives a thread the tsx of `--import tsx`, even if the thread skips the modules of `--import`. */
 export async function registerTsxInThread(handlerModule: string): Promise<void> {
   if (!/--import[= ](\S*\/)?tsx(\/|\s|$)/.test(listNodeFlags())) return;
 

@@ -119,29 +119,33 @@ export class HandlerThreads implements Executor {
   #loadLimitMs: number | null = null;
   #reloadPause: Timer | null = null;
   #isClosed = false;
-  /** Whether new threads load the modules of `--import`. */
-  #loadsImports = false;
+  /** Whether the process has modules of `--import`, which new threads should load too. */
+  #loadsImports = listNodeFlags().includes('--import');
 
   constructor(options: ThreadOptions) {
     this.#options = options;
     this.handlers = this.#loadFirstThread();
   }
 
-  /**
-   * A module of `--import` may be meant to run only once, as when it opens a port. So the threads
-   * load those modules only if the handlers need them, as they need a loader for TypeScript.
-   */
+  /** A module of `--import` may work only in the main thread, as when it opens a port. */
   async #loadFirstThread(): Promise<HandlerInfo> {
     try {
       return await this.#addThread().handlers;
     } catch (error) {
-      if (!listNodeFlags().includes('--import') || this.#isClosed) throw error;
+      if (!this.#loadsImports || this.#isClosed) throw error;
 
-      this.#loadsImports = true;
-      return this.#addThread().handlers.catch(({ message }: Error) => {
-        const first = (error as Error).message;
-        throw message === first ? error : new Error(`${first} (and with --import: ${message})`);
+      this.#loadsImports = false;
+      const first = (error as Error).message;
+      const handlers = await this.#addThread().handlers.catch(({ message }: Error) => {
+        throw message === first ? error : new Error(`${first} (and without --import: ${message})`);
       });
+
+      this.#options.logger.log(
+        'warn',
+        'a module of --import has failed in a thread, so the threads skip all such modules except tsx: let that module check isMainThread',
+        { error: first },
+      );
+      return handlers;
     }
   }
 

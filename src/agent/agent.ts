@@ -60,8 +60,6 @@ function canRunInstances({ state, capabilities }: NodeView): boolean {
 }
 
 export class RunningAgent<Worker extends AgentWorker> {
-  /** The latest worker, or null before the first. */
-  worker: Worker | null = null;
   readonly #failure = defer<Error>();
   /** Resolves after a fatal error of the manager, when the agent has closed itself. */
   readonly failed = this.#failure.promise;
@@ -83,6 +81,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   /** Aborted as soon as `close` is called. No worker is started after that. */
   readonly #closeRequest = new AbortController();
   #token: string | undefined;
+  #worker: Worker | null = null;
   /** The first fatal error of the thread. */
   #error: Error | null = null;
   /** Null until `close` has stopped the worker, and has told the manager to stop. */
@@ -151,6 +150,11 @@ export class RunningAgent<Worker extends AgentWorker> {
     }
   }
 
+  /** The latest worker, or null before the first. */
+  get worker(): Worker | null {
+    return this.#worker;
+  }
+
   /** Must be called only after `locked` has resolved. */
   async #prepareVolumesDir(): Promise<string> {
     const { volumes, logger } = this.#setup;
@@ -198,7 +202,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       volumesDir,
       nodeNumber: this.#nodeNumber,
     });
-    this.worker = worker;
+    this.#worker = worker;
 
     try {
       await worker.start();
@@ -249,7 +253,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   #setToken(token: string | undefined): void {
     if (token === undefined) return;
     this.#token = token;
-    this.worker?.setToken(token);
+    this.#worker?.setToken(token);
     this.#setup.onToken?.(token);
   }
 
@@ -257,9 +261,9 @@ export class RunningAgent<Worker extends AgentWorker> {
    * Whether no other node could run this node's instances. False if the cluster does not respond.
    */
   async isLastNode(): Promise<boolean> {
-    if (this.worker === null || this.#error !== null) return false;
+    if (this.#worker === null || this.#error !== null) return false;
 
-    const { nodeId } = this.worker;
+    const { nodeId } = this.#worker;
     const { address } = await this.serving;
     const client = new QuorateClient({
       managers: [address],
@@ -277,7 +281,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   async close(options?: WorkerCloseOptions): Promise<void> {
     this.#closeRequest.abort();
     this.#setup.onClosing?.();
-    await this.worker?.close(options);
+    await this.#worker?.close(options);
     this.#managerStopped ??= this.#stopManager();
     await this.#managerStopped;
   }
@@ -298,7 +302,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     if (this.#error !== null) return;
     this.#error = error;
     // If there is no worker yet, the start itself rejects with the error, so it is not logged.
-    if (this.worker !== null) this.#setup.logger.log('error', `the agent stops: ${error.message}`);
+    if (this.#worker !== null) this.#setup.logger.log('error', `the agent stops: ${error.message}`);
     // A failure of the manager is no reason to stop services.
     void this.close({ timeout: 0, keepContainers: true }).finally(() =>
       this.#failure.resolve(error),

@@ -38,13 +38,17 @@ interface OfferedHandlersDeps {
  * The handlers that a node declares. An embedded agent adds and removes sets of them as it runs.
  */
 export class OfferedHandlers {
-  capabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
   readonly #deps: OfferedHandlersDeps;
+  #capabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
   /** Where the current description of the handlers is read from, or null until they are loaded. */
   #infoSource: { readonly info: HandlerInfo } | null = null;
 
   constructor(deps: OfferedHandlersDeps) {
     this.#deps = deps;
+  }
+
+  get capabilities(): Omit<Capabilities, 'programs'> {
+    return this.#capabilities;
   }
 
   get isLoaded(): boolean {
@@ -57,7 +61,7 @@ export class OfferedHandlers {
   setLoaded(info: HandlerInfo, sets: HandlerSets | undefined): void {
     this.#checkBatches(info);
     this.#infoSource = sets ?? { info };
-    this.capabilities = toCapabilities(info, this.#deps.options);
+    this.#capabilities = toCapabilities(info, this.#deps.options);
   }
 
   /** Warns if the worker now has too few slots for a batch. A running worker is never refused. */
@@ -79,7 +83,7 @@ export class OfferedHandlers {
   /** Declares the handlers again, after they or their limits have changed. */
   refresh(): void {
     if (this.#infoSource === null) return;
-    this.capabilities = toCapabilities(this.#infoSource.info, this.#deps.options);
+    this.#capabilities = toCapabilities(this.#infoSource.info, this.#deps.options);
     this.#deps.onChange();
   }
 
@@ -119,7 +123,7 @@ export class OfferedHandlers {
     const { drainMs, graceMs } = parseCloseOptions(options);
 
     sets.withdraw(set);
-    this.capabilities = toCapabilities(sets.info, this.#deps.options);
+    this.#capabilities = toCapabilities(sets.info, this.#deps.options);
     await waitAtMost(clock, LAST_ASSIGNMENTS_MS, updateSpec());
     await waitAtMost(clock, drainMs, Promise.all(set.running.values()));
 

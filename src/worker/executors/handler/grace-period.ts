@@ -2,14 +2,18 @@ import type { Clock, Timer } from '../../../shared/clock.js';
 
 /** The time that a stopped handler has left to return. Users know it as the stop timeout. */
 export class GracePeriod {
-  hasEnded = false;
   readonly #clock: Clock;
   #timer: Timer | null = null;
   /** On the monotonic clock. It is null until the period begins. */
   #endsAt: number | null = null;
+  #hasEnded = false;
 
   constructor(clock: Clock) {
     this.#clock = clock;
+  }
+
+  get hasEnded(): boolean {
+    return this.#hasEnded;
   }
 
   /** Begins or shortens the period. A call that would not shorten the period is ignored. */
@@ -18,11 +22,11 @@ export class GracePeriod {
     if (this.#endsAt !== null && endsAt >= this.#endsAt) return;
 
     this.#endsAt = endsAt;
-    this.hasEnded = false;
+    this.#hasEnded = false;
     this.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       this.#timer = null;
-      this.hasEnded = true;
+      this.#hasEnded = true;
       onEnded();
     });
   }

@@ -95,8 +95,6 @@ interface Member {
 }
 
 export class ApplicationNetworks {
-  /** Whether the engine keeps its networks apart, as of the last `inspectEngine`. */
-  hasFirewall = true;
   readonly #docker: DockerClient;
   readonly #logger: Logger;
   readonly #files: HostsFiles;
@@ -113,6 +111,7 @@ export class ApplicationNetworks {
   /** Whether the engine has stopped answering the worker's requests. */
   #isEngineSilent = false;
   #isPodman = false;
+  #hasFirewall = true;
   /** Podman's bridges that had no rules at the last inspection. */
   #unprotectedBridges: readonly string[] = [];
   /** The warnings that have been logged, and are not repeated. */
@@ -125,6 +124,11 @@ export class ApplicationNetworks {
     this.#files = new HostsFiles(worker);
   }
 
+  /** Whether the engine keeps its networks apart, as of the last `inspectEngine`. */
+  get hasFirewall(): boolean {
+    return this.#hasFirewall;
+  }
+
   /**
    * Updates `hasFirewall`. Docker's API does not show `--iptables=false`, but that flag also turns
    * off masquerading on the default network, which the API does show. Never rejects.
@@ -135,7 +139,7 @@ export class ApplicationNetworks {
       const bridge = await this.#docker.inspectNetwork('bridge');
       const masquerades = bridge?.Options?.['com.docker.network.bridge.enable_ip_masquerade'];
       this.#isPodman = masquerades === undefined && (await this.#docker.isPodman());
-      this.hasFirewall = this.#isPodman || masquerades === 'true';
+      this.#hasFirewall = this.#isPodman || masquerades === 'true';
     } catch {
       // The last verdict stands until the engine responds again.
     }
@@ -151,9 +155,9 @@ export class ApplicationNetworks {
     if (isolated === null) return;
 
     const unprotected = bridges.filter((bridge) => !isolated.includes(bridge));
-    this.hasFirewall = !unprotected.some((bridge) => this.#unprotectedBridges.includes(bridge));
+    this.#hasFirewall = !unprotected.some((bridge) => this.#unprotectedBridges.includes(bridge));
     this.#unprotectedBridges = unprotected;
-    if (!this.hasFirewall) this.#warnOnce('firewallMissing');
+    if (!this.#hasFirewall) this.#warnOnce('firewallMissing');
   }
 
   #warnOnce(code: keyof typeof WARNINGS, fields = {}): void {
@@ -200,7 +204,7 @@ export class ApplicationNetworks {
     this.#members.set(membership, member);
 
     // Forget the warning while the firewall works, so that a later loss is reported again.
-    if (this.hasFirewall) this.#warnings.delete('firewallMissing');
+    if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
     else this.#warnOnce('firewallMissing');
     return membership;
   }

@@ -52,7 +52,6 @@ export function createStart(call: ProcessCall, proxies: Handlers, clock: Clock):
  * the proxy has its outcome, and the process has stopped working on the attempt's call (call.ts).
  */
 class ProcessAttempt implements RunningAttempt, CallMember {
-  awaitsReply = false;
   readonly #done = defer<ExecutionOutcome>();
   readonly done = this.#done.promise;
   readonly assignment: Assignment;
@@ -65,6 +64,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   #outcome: ExecutionOutcome | null = null;
   /** The error of a message that had no reply. It has failed the attempt. */
   #failure: Error | null = null;
+  #awaitsReply = false;
   #resolveLeftover: (() => void) | null = null;
 
   constructor(
@@ -80,6 +80,10 @@ class ProcessAttempt implements RunningAttempt, CallMember {
     call.add(this);
     this.#proxy = startProxy();
     void this.#proxy.done.then((outcome) => this.#onOutcome(outcome));
+  }
+
+  get awaitsReply(): boolean {
+    return this.#awaitsReply;
   }
 
   stop(...request: Parameters<RunningAttempt['stop']>): void {
@@ -175,8 +179,8 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   }
 
   #serve(answer: () => Promise<Message>): void {
-    if (this.awaitsReply) throw protocolError('a request before the reply to its last one');
-    this.awaitsReply = true;
+    if (this.#awaitsReply) throw protocolError('a request before the reply to its last one');
+    this.#awaitsReply = true;
     if (this.#outcome !== null) this.#refuseOpenRequest();
     else
       answer().then(
@@ -186,8 +190,8 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   }
 
   #reply(fields: Message): void {
-    if (this.awaitsReply) this.#call.send({ type: 'reply', ...fields });
-    this.awaitsReply = false;
+    if (this.#awaitsReply) this.#call.send({ type: 'reply', ...fields });
+    this.#awaitsReply = false;
   }
 
   #refuseOpenRequest(error = new Error('the attempt has ended')): void {

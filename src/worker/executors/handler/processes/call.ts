@@ -55,7 +55,6 @@ export interface CallMember extends Pick<ProcessListener, 'onMessage' | 'onOutpu
 }
 
 export class ProcessCall implements ProcessListener {
-  wasInterrupted = false;
   readonly #process: HandlerProcess;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -68,6 +67,7 @@ export class ProcessCall implements ProcessListener {
   #itemResults: Map<CallMember, unknown> | null = null;
   /** Null before the process is given the call, and after it has stopped working on it. */
   #running: { resolve(value: unknown): void; reject(error: unknown): void } | null = null;
+  #wasInterrupted = false;
   #hasSentStop = false;
   /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
   #graceEndsAt = Number.POSITIVE_INFINITY;
@@ -88,6 +88,10 @@ export class ProcessCall implements ProcessListener {
     this.#process = process;
     this.#clock = clock;
     this.#logger = logger;
+  }
+
+  get wasInterrupted(): boolean {
+    return this.#wasInterrupted;
   }
 
   get #first(): CallMember {
@@ -154,7 +158,7 @@ export class ProcessCall implements ProcessListener {
 
     const isOutcome = type === 'result' || type === 'error' || type === 'postpone';
     if (!isOutcome) member.onMessage(message);
-    else if (this.wasInterrupted) this.#retire();
+    else if (this.#wasInterrupted) this.#retire();
     else if (isForItem) this.#onItemEnd(member, message);
     else this.#onHandlerEnd(message);
   }
@@ -238,7 +242,7 @@ export class ProcessCall implements ProcessListener {
   }
 
   #interrupt(): void {
-    this.wasInterrupted = true;
+    this.#wasInterrupted = true;
     this.#process.interrupt();
     this.#stopTimer = this.#clock.after(INTERRUPT_GRACE_MS, () => this.#retire());
   }

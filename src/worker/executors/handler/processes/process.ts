@@ -73,10 +73,6 @@ export interface ProcessListener {
  *   any     -> ending    it exits, breaks the protocol, or is ended by its pool
  */
 export class HandlerProcess {
-  /** How many attempts the process runs at once. */
-  slots = 1;
-  /** How many attempts the process has begun. */
-  tasks = 0;
   /** Resolves with the cause when the process and its descendants are gone. */
   readonly ended: Promise<Error>;
   readonly #options: ProcessOptions;
@@ -88,12 +84,14 @@ export class HandlerProcess {
   /** The epochs of the attempts that have ever ignored a stop. */
   readonly #overdue = new Set<unknown>();
   readonly #output = new WorkerOutput((stream, text) => this.#log(stream, text));
+  #slots = 1;
   #hasLoaded = false;
   /** The end of the process's output while it loads. It is cleared when the process is ready. */
   #startOutput = '';
   /** Why the process is ending, or null. */
   #cause: Error | null = null;
   #timer: Timer | null = null;
+  #tasks = 0;
 
   constructor(options: ProcessOptions, events: ProcessEvents) {
     this.#options = options;
@@ -126,17 +124,27 @@ export class HandlerProcess {
     return this.#cause !== null;
   }
 
+  /** How many attempts the process runs at once. */
+  get slots(): number {
+    return this.#slots;
+  }
+
   /**
    * Whether `interrupt` works. Only our own Python package turns the signal into an exception, and
    * that exception cannot be aimed at one of several tasks.
    */
   get canInterrupt(): boolean {
-    return this.#options.python !== null && this.slots === 1;
+    return this.#options.python !== null && this.#slots === 1;
   }
 
   /** Whether the process is ending because `end` was called. */
   get wasEndedByWorker(): boolean {
     return this.#cause === ENDED_BY_WORKER;
+  }
+
+  /** How many attempts the process has begun. */
+  get tasks(): number {
+    return this.#tasks;
   }
 
   attach(
@@ -146,7 +154,7 @@ export class HandlerProcess {
   ): void {
     this.#listeners.set(epoch, listener);
     this.#output.addSecrets(secrets);
-    this.tasks++;
+    this.#tasks++;
   }
 
   detach(epoch: number): void {
@@ -255,7 +263,7 @@ export class HandlerProcess {
   }
 
   get #onlyListener(): ProcessListener | undefined {
-    return this.slots === 1 ? this.#listeners.values().next().value : undefined;
+    return this.#slots === 1 ? this.#listeners.values().next().value : undefined;
   }
 
   #onMessage(message: Message): void {
@@ -270,7 +278,7 @@ export class HandlerProcess {
     const ready = parseReady(message);
     this.#hasLoaded = true;
     this.#startOutput = '';
-    this.slots = ready.slots;
+    this.#slots = ready.slots;
     this.#events.onReady(ready);
   }
 

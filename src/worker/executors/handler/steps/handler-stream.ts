@@ -17,14 +17,18 @@ export const createMixedEmitError = (): Error =>
   );
 
 export class HandlerStream {
-  /** Whether the handler has called `context.emit` in this run. */
-  isUsed = false;
   readonly #writer: StreamWriter;
   #try: TryStream | null = null;
+  #isUsed = false;
   #hasEnded = false;
 
   constructor(writer: StreamWriter) {
     this.#writer = writer;
+  }
+
+  /** Whether the handler has called `context.emit` in this run. */
+  get isUsed(): boolean {
+    return this.#isUsed;
   }
 
   /** Withdraws what earlier attempts have emitted. Call this before the handler runs. */
@@ -34,7 +38,7 @@ export class HandlerStream {
 
   emit(chunk: unknown): void {
     if (this.#hasEnded) return;
-    this.isUsed = true;
+    this.#isUsed = true;
     this.#try ??= this.#writer.beginTry(HANDLER_STEP);
     this.#try.emit(chunk);
   }

@@ -63,11 +63,10 @@ interface Queued {
 }
 
 export class HistorySync {
-  /** How many entries the attempt has. */
-  length: number;
   readonly #port: HistoryPort;
   readonly #clock: Clock;
   readonly #listener: HistoryListener;
+  #length: number;
   /** The greatest length that a manager has announced. */
   #remoteLength = 0;
   #queue: Queued[] = [];
@@ -80,11 +79,16 @@ export class HistorySync {
   #isClosed = false;
 
   constructor(length: number, port: HistoryPort, clock: Clock, listener: HistoryListener) {
-    this.length = length;
+    this.#length = length;
     this.#port = port;
     this.#clock = clock;
     this.#listener = listener;
     port.watch((grown) => this.#onGrown(grown));
+  }
+
+  /** How many entries the attempt has. */
+  get length(): number {
+    return this.#length;
   }
 
   get nextSeq(): number {
@@ -116,7 +120,7 @@ export class HistorySync {
 
   #onGrown(length: number): void {
     this.#remoteLength = Math.max(this.#remoteLength, length);
-    if (length > this.length) this.#start();
+    if (length > this.#length) this.#start();
   }
 
   /** Gives up all writes. */
@@ -136,8 +140,8 @@ export class HistorySync {
   async #run(): Promise<void> {
     try {
       while (!this.#isClosed) {
-        if (this.length < this.#remoteLength)
-          this.#add((await this.#port.read(this.length)).entries);
+        if (this.#length < this.#remoteLength)
+          this.#add((await this.#port.read(this.#length)).entries);
         else if (this.#queue.length > 0) await this.#send();
         else break;
       }
@@ -172,7 +176,7 @@ export class HistorySync {
   }
 
   #onAccepted(entries: readonly NewEntry[], remoteLength: number): void {
-    const expectedLength = this.length + entries.length;
+    const expectedLength = this.#length + entries.length;
     // PERF: if nothing else was appended, the entries need not be read back.
     if (remoteLength === expectedLength) this.#add(entries);
     else this.#onGrown(Math.max(remoteLength, expectedLength));
@@ -205,7 +209,7 @@ export class HistorySync {
   }
 
   #add(entries: readonly HistoryEntry[]): void {
-    for (const entry of entries) this.#listener.onEntry(entry, this.length++);
+    for (const entry of entries) this.#listener.onEntry(entry, this.#length++);
   }
 }
 

@@ -49,10 +49,10 @@ interface Run {
 }
 
 export class RunLoop {
-  isScheduled = false;
   readonly #host: StepsHost;
   readonly #pacer: Pacer;
   readonly #run: Run;
+  #isScheduled = false;
 
   constructor(host: StepsHost, pacer: Pacer, run: Run) {
     this.#host = host;
@@ -60,15 +60,19 @@ export class RunLoop {
     this.#run = run;
   }
 
+  get isScheduled(): boolean {
+    return this.#isScheduled;
+  }
+
   /** Schedules `#advance` for when the handler has reacted to all the answers that it has got. */
   schedule(): void {
     const { phase, bodies, answers } = this.#run;
-    if (this.isScheduled || phase.hasEnded) return;
-    this.isScheduled = true;
+    if (this.#isScheduled || phase.hasEnded) return;
+    this.#isScheduled = true;
     bodies.backoffs.wake();
 
     this.#pacer.schedule(() => {
-      this.isScheduled = false;
+      this.#isScheduled = false;
       try {
         scopes.run(NO_SCOPE, () => this.#advance());
       } catch (error) {

@@ -38,13 +38,6 @@ interface Run {
 }
 
 export class Answers {
-  /** The handler's place in its history. It has not been given any entry from this index on. */
-  seen = 0;
-  /**
-   * The value of `seen` after the last answer other than a step's result. Steps that follow each
-   * other therefore have the same `beginsAt`, and share one `begin` entry (step-bodies.ts).
-   */
-  beginsAt = 0;
   readonly #host: StepsHost;
   readonly #replay: Replay;
   readonly #run: Run;
@@ -53,6 +46,8 @@ export class Answers {
   /** How far in the history earlier runs are known to have come. */
   readonly #replayedThrough: number;
   readonly #storedErrors = new Set<unknown>();
+  #seen = 0;
+  #beginsAt = 0;
 
   constructor(host: StepsHost, replay: Replay, run: Run) {
     this.#host = host;
@@ -62,9 +57,22 @@ export class Answers {
     this.#replayedThrough = replay.seen;
   }
 
+  /** The handler's place in its history. It has not been given any entry from this index on. */
+  get seen(): number {
+    return this.#seen;
+  }
+
+  /**
+   * The value of `seen` after the last answer other than a step's result. Steps that follow each
+   * other therefore have the same `beginsAt`, and share one `begin` entry (step-bodies.ts).
+   */
+  get beginsAt(): number {
+    return this.#beginsAt;
+  }
+
   /** Whether an earlier run has already come as far as the handler is now. */
   get isReplaying(): boolean {
-    return this.seen <= this.#replayedThrough;
+    return this.#seen <= this.#replayedThrough;
   }
 
   /** Whether an answer is waiting for its turn, or is still being fetched. */
@@ -121,7 +129,7 @@ export class Answers {
   wouldSkipOutcome(): boolean {
     const cancelIndex = this.#undeliveredCancelIndex ?? Number.POSITIVE_INFINITY;
     const next = Math.min(this.#turns.nextIndex, cancelIndex);
-    return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.seen, next);
+    return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.#seen, next);
   }
 
   /**
@@ -160,8 +168,8 @@ export class Answers {
   deliverCancel(index: number): void {
     const { phase, bodies } = this.#run;
     phase.cancel = new StoppedError('cancelled', 'cancelled');
-    this.seen = Math.max(this.seen, index + 1);
-    this.beginsAt = this.seen;
+    this.#seen = Math.max(this.#seen, index + 1);
+    this.#beginsAt = this.#seen;
 
     for (const call of bodies.onCancel(index)) this.rejectAsCancelled(call);
     // An `undo` may use the handler's signal, so a cancel that is only replayed must not abort it.
@@ -190,8 +198,8 @@ export class Answers {
     open.delete(call.key);
     bodies.backoffs.delete(call);
     // A step that delays a cancel is stored after it, but must not take the handler past it.
-    if (!call.delaysCancel) this.seen = Math.max(this.seen, index + 1);
-    if (kind !== 'step') this.beginsAt = this.seen;
+    if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
+    if (kind !== 'step') this.#beginsAt = this.#seen;
 
     const hasStepFailed = kind === 'failure';
     const hasWaitFailed = code !== undefined;

@@ -103,8 +103,6 @@ export class Liveness {
     this.#options = options;
   }
 
-  /** The number of nodes with a lease. */
-
   /** False from the moment that the node is declared lost. */
   has(nodeId: NodeId): boolean {
     return this.#leases.has(nodeId);

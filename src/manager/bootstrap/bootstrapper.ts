@@ -332,9 +332,8 @@ export class Bootstrapper {
 }
 
 function toPeerState(name: string, identity: ManagerIdentity | null): PeerState {
-  if (identity === null) return { state: 'unreachable', reason: 'no response' };
-  if (identity.name !== name)
-    return { state: 'unreachable', reason: `${identity.name} responds at its address` };
+  if (identity === null) return { state: 'unreachable' };
+  if (identity.name !== name) return { state: 'unreachable', respondsAs: identity.name };
   if (identity.clusterId !== null) return { state: 'member', clusterId: identity.clusterId };
   return {
     state: 'empty',

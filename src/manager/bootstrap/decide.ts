@@ -20,7 +20,8 @@ export type PeerState =
       readonly bootstrapper: string | null;
       readonly initialCluster: readonly string[];
     }
-  | { readonly state: 'unreachable'; readonly reason: string };
+  /** `respondsAs` is the name of another manager that has responded at this manager's address. */
+  | { readonly state: 'unreachable'; readonly respondsAs?: string };
 
 export interface LocalState {
   readonly name: string;
@@ -58,6 +59,13 @@ export function decideBootstrap(
       `the managers in --initial-cluster belong to different clusters (${[...clusters].join(', ')}): choose one, and run \`quorate join ADDRESS --rejoin\` for the managers of the others`,
     );
   if (via !== null) return { action: 'join', via };
+
+  for (const [name, response] of responses) {
+    if (response.state === 'unreachable' && response.respondsAs !== undefined)
+      return wait(
+        `${response.respondsAs} responds at the address of ${name}: correct --initial-cluster, or that manager's --name`,
+      );
+  }
 
   const silent = [...responses]
     .filter(([, response]) => response.state === 'unreachable')

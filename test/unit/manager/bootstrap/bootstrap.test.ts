@@ -25,7 +25,7 @@ const blank = (bootstrapper: string | null = null, initialCluster = NAMES): Peer
   bootstrapper,
   initialCluster,
 });
-const silent: PeerState = { state: 'unreachable', reason: 'no answer' };
+const silent: PeerState = { state: 'unreachable' };
 const member = (clusterId = 'c'): PeerState => ({ state: 'member', clusterId });
 const own = (name: string, more: Partial<LocalState> = {}): LocalState => ({
   name,
@@ -60,6 +60,15 @@ t.test(
     t.same(decide(own('m1', { initialCluster: ['m1'] })), { action: 'bootstrap' }, 'alone');
   },
 );
+
+t.test('a manager says so if two addresses have been swapped', async (t) => {
+  const other = (respondsAs: string): PeerState => ({ state: 'unreachable', respondsAs });
+
+  t.match(decide(own('m1'), ['m2', other('m3')], ['m3', other('m2')]), {
+    action: 'wait',
+    text: /^m3 responds at the address of m2: correct --initial-cluster/,
+  });
+});
 
 t.test('no cluster is bootstrapped while some manager may remember an existing one', async (t) => {
   t.match(decide(own('m1'), ['m2', blank('m1')], ['m3', silent]), {

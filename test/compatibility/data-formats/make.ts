@@ -126,6 +126,8 @@ if (process.argv[1] === import.meta.filename) {
       `${target} already exists: a set must never change, because later builds are tested against it`,
     );
 
+  // The SDK's own errors, such as that of a failed undo, would store paths of this machine.
+  Error.stackTraceLimit = 0;
   await writeFixtures(target, name);
   process.stdout.write(`written: ${target}\n`);
 }

@@ -22,6 +22,12 @@ const QUICK = { minHealthyTime: '2s' };
 /** A broken version ends the wait early. The long time keeps a slow machine from passing it. */
 const PATIENT = { minHealthyTime: '1m' };
 
+/**
+ * EXCUSE (began-on-incompatible-version): only the incompatible release in `breakSteps` stores this
+ * sleep. A workflow that has begun on that release cannot continue after the rollback.
+ */
+const BEGAN_ON_INCOMPATIBLE = /'charge' is stored as sleep, and is now called as step/;
+
 const toTypeScript = (name: string, body: string): string => `
 import { defineHandlers } from 'quorate-cluster';
 export default defineHandlers({ ${name}: async (order, { step, sleep }) => { ${body} } });
@@ -120,7 +126,9 @@ async function startApplication(t: Test, cluster: TestCluster, setup: Setup, fir
     for (; !isDone; await sleep(systemClock, JOB_EVERY_MS))
       jobs.push(client.run(handler, {}).catch(String));
 
-    t.same([...new Set(await Promise.all(jobs))], ['sent'], `all ${jobs.length} jobs succeed`);
+    const outcomes = await Promise.all(jobs);
+    const judged = outcomes.filter((outcome) => !BEGAN_ON_INCOMPATIBLE.test(String(outcome)));
+    t.same([...new Set(judged)], ['sent'], `${judged.length} of ${jobs.length} jobs succeed`);
     return applying;
   };
 

@@ -19,7 +19,8 @@ import {
   type StepsHost,
   scopes,
 } from './calls.js';
-import type { LastNotes } from './final-entries.js';
+import type { Checkpoints } from './checkpoints.js';
+import type { EntryWriter } from './entry-writer.js';
 import type { HistorySync } from './history.js';
 import type { Linger } from './outside-awaits.js';
 import type { Phase } from './phase.js';
@@ -31,6 +32,8 @@ import type { Bodies } from './step-bodies.js';
 import type { Undos } from './undos.js';
 import type { UnansweredSteps } from './unsettled-calls.js';
 
+const NOT_LOGGED = -1;
+
 /** What the loop needs of its run. */
 interface Run {
   readonly phase: Phase;
@@ -39,7 +42,8 @@ interface Run {
   readonly answers: Answers;
   readonly bodies: Bodies;
   readonly linger: Linger;
-  readonly lastNotes: LastNotes;
+  readonly checkpoints: Checkpoints;
+  readonly writer: EntryWriter;
   readonly unanswered: UnansweredSteps;
   readonly undos: Undos;
   /** The calls that have no answer yet, by key. */
@@ -49,10 +53,14 @@ interface Run {
 }
 
 export class RunLoop {
+  /** How much of the history the handler had received when it last logged. */
+  loggedAt = NOT_LOGGED;
   readonly #host: StepsHost;
   readonly #pacer: Pacer;
   readonly #run: Run;
   #isScheduled = false;
+  /** `#writeLastNotes` runs again once the notes are stored, and must not write them twice. */
+  #areEndNotesWritten = false;
 
   constructor(host: StepsHost, pacer: Pacer, run: Run) {
     this.#host = host;
@@ -120,7 +128,7 @@ export class RunLoop {
   }
 
   #endIfIdle(): void {
-    const { bodies, sync, phase, open, replay, lastNotes } = this.#run;
+    const { bodies, sync, phase, open, replay } = this.#run;
     if (bodies.isRunning || sync.isBusy) return;
     const calls = [...open.values()].filter((call) => !bodies.isGivenUp(call));
     const end = findRunEnd(phase, calls, sync.length, replay.nextInputIndex);
@@ -141,8 +149,39 @@ export class RunLoop {
     }
 
     // If there are notes to write, the run comes back here when they are stored.
-    lastNotes.write(end, phase.stop);
+    this.#writeLastNotes(end);
     if (!sync.isBusy) this.#end(end);
+  }
+
+  /**
+   * Writes notes into the task's history at the end of the run. The next run executes the handler
+   * from its first line, and the notes tell it what the other entries do not show:
+   *
+   * - `logged`: the handler has logged up to this place, so those lines must not be printed again.
+   * - `restart`: the handler has failed outside its steps, so it must read its checkpoints anew.
+   * - `idle`: every step that has begun has a stored outcome, so a cancel may skip all other steps.
+   */
+  #writeLastNotes(end: RunEnd): void {
+    const { phase, replay, bodies, checkpoints, writer } = this.#run;
+    const { stop } = phase;
+    const hasHandlerEnded = end.type === 'threw' || end.type === 'returned';
+    const wouldLogAgain = this.loggedAt > replay.seen;
+    if (!hasHandlerEnded && wouldLogAgain) writer.note({ type: 'logged' });
+    this.loggedAt = NOT_LOGGED;
+
+    // An at-most-once step may have announced its start, although its body will not run now.
+    bodies.withdrawStarts();
+    if (end.type === 'suspended' || this.#areEndNotesWritten) return;
+    this.#areEndNotesWritten = true;
+
+    const isStopped = stop !== null;
+    const threwOutsideSteps = !isStopped && end.type === 'threw' && !end.isFinal;
+    const timedOutOutsideSteps = stop?.reason === 'timeout' && !stop.isTimeoutInStep;
+    const hasFailed = threwOutsideSteps || (hasHandlerEnded && timedOutOutsideSteps);
+    if (hasFailed && checkpoints.wasRead) writer.note({ type: 'restart' });
+
+    const mayRunAgain = hasFailed || isStopped;
+    if (mayRunAgain && bodies.outcomes === 'complete') writer.note({ type: 'idle' });
   }
 
   #end(end: RunEnd): void {

@@ -70,7 +70,6 @@ import {
 import { Checkpoints } from './checkpoints.js';
 import { EntryWriter } from './entry-writer.js';
 import { readFailedChildren, toFailuresStep } from './failed-children.js';
-import { LastNotes } from './final-entries.js';
 import { createMixedEmitError, HandlerStream } from './handler-stream.js';
 import { HistorySync, type StoredHistory } from './history.js';
 import { Linger } from './outside-awaits.js';
@@ -111,7 +110,6 @@ export class Steps {
   readonly #answers: Answers;
   readonly #writer: EntryWriter;
   readonly #unanswered: UnansweredSteps;
-  readonly #lastNotes: LastNotes;
   readonly #undos: Undos;
   readonly #handlerStream: HandlerStream;
   readonly #calledNames = new Set<string>();
@@ -175,9 +173,6 @@ export class Steps {
       abort: (error) => this.#abort(error),
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
     });
-    this.#lastNotes = new LastNotes(this.#replay, this.#bodies, this.#checkpoints, (note) =>
-      this.#writer.note(note),
-    );
     this.#undos = new Undos(host, this.#replay, {
       phase: this.#phase,
       answers: this.#answers,
@@ -194,7 +189,8 @@ export class Steps {
       answers: this.#answers,
       bodies: this.#bodies,
       linger: this.#linger,
-      lastNotes: this.#lastNotes,
+      checkpoints: this.#checkpoints,
+      writer: this.#writer,
       unanswered: this.#unanswered,
       undos: this.#undos,
       open: this.#open,
@@ -440,7 +436,7 @@ export class Steps {
   admitOutput(): boolean {
     if (this.#isInBody) return true;
     if (this.isUndoRun) return false;
-    this.#lastNotes.loggedAt = this.#answers.seen;
+    this.#loop.loggedAt = this.#answers.seen;
     return !this.#answers.isReplaying;
   }
 

@@ -1,6 +1,18 @@
 import type { StoppedError } from '../../errors.js';
 import type { StopReason } from '../../executor.js';
-import type { RunEnd } from './calls.js';
+import type { Call, RunEnd } from './calls.js';
+import type { EntryWriter } from './entry-writer.js';
+
+/** What all the parts of a run share. */
+export interface SharedRun {
+  readonly phase: Phase;
+  readonly writer: EntryWriter;
+  /** The calls that have no answer yet, by key. The run adds calls, and `Answers` removes them. */
+  readonly open: Map<string, Call>;
+  /** Asks the run for another turn. */
+  schedule(): void;
+  abort(error: unknown): void;
+}
 
 /** How the handler has ended. `continued` means that it has called `continueAsNew`. */
 type HandlerResult = RunEnd | { readonly type: 'continued' };

@@ -11,7 +11,6 @@
 import { codedError } from '../../errors.js';
 import { type StopReason, safeString } from '../../executor.js';
 import {
-  type Call,
   createMoveError,
   describeEnd,
   NO_SCOPE,
@@ -20,10 +19,9 @@ import {
   scopes,
 } from './calls.js';
 import type { Checkpoints } from './checkpoints.js';
-import type { EntryWriter } from './entry-writer.js';
 import type { HistorySync } from './history.js';
 import type { Linger } from './outside-awaits.js';
-import type { Phase } from './phase.js';
+import type { SharedRun } from './phase.js';
 import type { Replay } from './replay.js';
 import type { Pacer } from './replay-pace.js';
 import { findRunEnd } from './run-end.js';
@@ -35,21 +33,16 @@ import type { UnansweredSteps } from './unsettled-calls.js';
 const NOT_LOGGED = -1;
 
 /** What the loop needs of its run. */
-interface Run {
-  readonly phase: Phase;
+interface Run extends SharedRun {
   readonly replay: Replay;
   readonly sync: HistorySync;
   readonly answers: Answers;
   readonly bodies: Bodies;
   readonly linger: Linger;
   readonly checkpoints: Checkpoints;
-  readonly writer: EntryWriter;
   readonly unanswered: UnansweredSteps;
   readonly undos: Undos;
-  /** The calls that have no answer yet, by key. */
-  readonly open: ReadonlyMap<string, Call>;
   stop(reason: StopReason): void;
-  abort(error: unknown): void;
 }
 
 export class RunLoop {

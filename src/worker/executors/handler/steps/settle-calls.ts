@@ -14,7 +14,7 @@ import { StoppedError } from '../../errors.js';
 import { collectResults } from '../../results.js';
 import { type Call, type StepsHost, toWaitError } from './calls.js';
 import { AddedSteps } from './cancel-after-deploy.js';
-import type { Phase } from './phase.js';
+import type { SharedRun } from './phase.js';
 import type { Replay } from './replay.js';
 import { Turns } from './replay-order.js';
 import type { Bodies } from './step-bodies.js';
@@ -23,16 +23,10 @@ import { restoreParts } from './stored-values.js';
 import type { UnansweredSteps } from './unsettled-calls.js';
 
 /** What the answers need of their run. */
-interface Run {
-  readonly phase: Phase;
+interface Run extends SharedRun {
   readonly bodies: Bodies;
   readonly unanswered: UnansweredSteps;
-  /** The calls that have no answer yet, by key. The run adds calls, and `Answers` removes them. */
-  readonly open: Map<string, Call>;
   readonly calledNames: ReadonlySet<string>;
-  /** Asks the run for another turn. */
-  schedule(): void;
-  abort(error: unknown): void;
   /** The handler has read a part of a step's value that could not be stored (stored-values.ts). */
   onLostPartRead(step: string, error: Error): void;
 }

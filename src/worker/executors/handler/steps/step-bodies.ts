@@ -33,27 +33,20 @@ import {
 } from './calls.js';
 import { CancelWatch } from './cancel-watch.js';
 import type { NewEntry } from './history.js';
-import { HAS_PARTS, type Note, type Replay } from './replay.js';
+import type { SharedRun } from './phase.js';
+import { HAS_PARTS, type Replay } from './replay.js';
 import { checkStored, encodeJson } from './requests.js';
 import { describeFailedTry } from './retries.js';
 import { splitValue } from './stored-values.js';
 import type { StreamWriter } from './stream-writer.js';
 
 /** What the bodies need of their run. */
-interface Run {
-  readonly open: ReadonlyMap<string, Call>;
+interface Run extends SharedRun {
   readonly stream: StreamWriter;
-  /** Whether the run was stopped or aborted. */
-  isEnding(): boolean;
-  isCancelled(): boolean;
-  hasUnstoredNotes(): boolean;
   /** Returns false while the step's `undoable` or `irreversible` entry has yet to be stored (undos.ts). */
   declareUndo(call: Call): boolean;
   /** Whether the handler has failed for good, and the task will be undone. */
   isUndoingDue(): boolean;
-  append(call: Call, fields: Omit<NewEntry, 'name'>): void;
-  note(note: Note, name: string): void;
-  abort(error: unknown): void;
   /** A body has ended, or a retry may begin. */
   onChange(): void;
 }
@@ -98,6 +91,11 @@ export class Bodies {
 
   get isRunning(): boolean {
     return this.#running.size > 0;
+  }
+
+  /** Whether the run was stopped or aborted. */
+  get #isEnding(): boolean {
+    return this.#run.phase.stop !== null || this.#run.phase.isAborted;
   }
 
   /** Whether no body runs, and a step waits to be retried in this run. */
@@ -179,14 +177,14 @@ export class Bodies {
       const kept = new Set(this.#run.open.values());
       for (const call of rejected) kept.delete(call);
       const steps = [...kept].flatMap(({ step, name }) => (step ? name : []));
-      this.#run.note({ type: 'openAtCancel', index, steps }, 'openAtCancel');
+      this.#run.writer.note({ type: 'openAtCancel', index, steps });
     }
     return rejected;
   }
 
   /** For the end of a run: notes which at-most-once steps have not started after all. */
   withdrawStarts(): void {
-    for (const { name } of this.#starting) this.#run.note({ type: 'notStarted' }, name);
+    for (const { name } of this.#starting) this.#run.writer.note({ type: 'notStarted' }, name);
     this.#starting.clear();
   }
 
@@ -196,7 +194,7 @@ export class Bodies {
    */
   start(isCancelDelayed: boolean): void {
     for (const call of this.due) {
-      if (this.#run.isEnding()) return;
+      if (this.#isEnding) return;
       const waitsForCancel = isCancelDelayed && call.isCancellable;
       if (this.isGivenUp(call)) {
         this.backoffs.delete(call);
@@ -214,7 +212,7 @@ export class Bodies {
   #requestBegin(call: Call, { beginsAt }: Step): void {
     if (this.#requestedBegin >= beginsAt) return;
     this.#requestedBegin = beginsAt;
-    this.#run.append(call, { kind: 'begin', seen: beginsAt });
+    this.#run.writer.append(call, { kind: 'begin', seen: beginsAt });
   }
 
   #startTry(call: Call, step: Step): void {
@@ -227,8 +225,8 @@ export class Bodies {
       this.#failEarlierTry(call, this.#toTimeout(call));
     } else if (needsStartNote) {
       this.#starting.add(call);
-      this.#run.note({ type: 'started' }, call.name);
-    } else if (!this.#run.hasUnstoredNotes()) {
+      this.#run.writer.note({ type: 'started' }, call.name);
+    } else if (!this.#run.writer.hasUnstoredNotes) {
       this.due.delete(call);
       this.#starting.delete(call);
       void step.context.runInAsyncScope(() => this.#runBody(call, step));
@@ -238,7 +236,7 @@ export class Bodies {
   /** A try of an earlier run has ended without an outcome, and must first be counted as failed. */
   #failEarlierTry(call: Call, error: Error): void {
     this.due.delete(call);
-    this.#run.append(call, this.#describeFailedTry(call, error));
+    this.#run.writer.append(call, this.#describeFailedTry(call, error));
   }
 
   #toTimeout({ name }: Call): Error {
@@ -252,7 +250,7 @@ export class Bodies {
       policy: (step as Step).policy,
       idempotencyKey: toStepKey(assignment, name),
       attempt: (this.#replay.calls.get(key)?.tries ?? 0) + 1,
-      isCancelled: isCancellable && this.#run.isCancelled(),
+      isCancelled: isCancellable && this.#run.phase.isCancelled,
     };
   }
 
@@ -288,19 +286,19 @@ export class Bodies {
       if (scope.isRefused || host.hasNoticedStop()) {
         this.outcomes = 'incomplete';
       } else {
-        if (isIrreversible) this.#run.append(call, { kind: 'irreversibleDone' });
+        if (isIrreversible) this.#run.writer.append(call, { kind: 'irreversibleDone' });
         this.#storeValue(call, value, attempt, getElapsedMs(), scope);
       }
     } catch (error) {
       stream.end();
-      if (this.#run.isEnding()) {
+      if (this.#isEnding) {
         this.outcomes = 'incomplete';
       } else if (isPostponement(error) && this.#canPostponeTask(policy)) {
         this.#run.abort(error);
       } else {
         const entry = this.#describeFailedTry(call, error);
         if (entry.kind === 'failure') this.#hasFinishedStep = true;
-        this.#run.append(call, { ...entry, elapsedMs: getElapsedMs() });
+        this.#run.writer.append(call, { ...entry, elapsedMs: getElapsedMs() });
       }
     } finally {
       // Callbacks that outlive the body keep its scope, but no longer count as inside the step.
@@ -321,7 +319,7 @@ export class Bodies {
 
     for (const name of names) this.#run.stream.reset(name);
     // Without the note, every later run of a long chat would reset all its failed steps again.
-    this.#run.note({ type: 'failuresReset', before: seen }, 'failuresReset');
+    this.#run.writer.note({ type: 'failuresReset', before: seen });
   }
 
   /**
@@ -345,10 +343,10 @@ export class Bodies {
       if (parts.length > 0) {
         const note = toEntry({ type: 'parts', parts });
         checkStored(call.name, note.payload, this.#mask);
-        this.#run.append(call, note);
+        this.#run.writer.append(call, note);
       }
 
-      this.#run.append(call, {
+      this.#run.writer.append(call, {
         kind: 'step',
         tries,
         ...(elapsedMs > 0 && { elapsedMs }),

@@ -74,7 +74,7 @@ import { createMixedEmitError, HandlerStream } from './handler-stream.js';
 import { HistorySync, type StoredHistory } from './history.js';
 import { Linger } from './outside-awaits.js';
 import type { ParsedInput } from './parsed-input.js';
-import { Phase } from './phase.js';
+import { Phase, type SharedRun } from './phase.js';
 import { type CallKind, Replay, toKey } from './replay.js';
 import type { Pacer } from './replay-pace.js';
 import {
@@ -146,17 +146,19 @@ export class Steps {
     this.#unanswered = new UnansweredSteps(host.clock);
     const stream = new StreamWriter(host, this.#sync, this.#mask);
     this.#handlerStream = new HandlerStream(stream);
-    this.#bodies = new Bodies(host, this.#replay, this.#mask, {
+
+    const shared: SharedRun = {
+      phase: this.#phase,
+      writer: this.#writer,
       open: this.#open,
+      schedule: () => this.#loop.schedule(),
+      abort: (error) => this.#abort(error),
+    };
+    this.#bodies = new Bodies(host, this.#replay, this.#mask, {
+      ...shared,
       stream,
-      isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
-      isCancelled: () => this.#phase.isCancelled,
-      hasUnstoredNotes: () => this.#writer.hasUnstoredNotes,
       declareUndo: (call) => this.#undos.declareIrreversible(call) && this.#undos.declare(call),
       isUndoingDue: () => this.#undos.isDue,
-      append: (call, fields) => this.#writer.append(call, fields),
-      note: (note, name) => this.#writer.note(note, name),
-      abort: (error) => this.#abort(error),
       onChange: () => {
         // While a write is under way, `onIdle` will schedule the next turn.
         if (!this.#sync.isBusy) this.#loop.schedule();
@@ -164,38 +166,28 @@ export class Steps {
     });
 
     this.#answers = new Answers(host, this.#replay, {
-      phase: this.#phase,
+      ...shared,
       bodies: this.#bodies,
       unanswered: this.#unanswered,
-      open: this.#open,
       calledNames: this.#calledNames,
-      schedule: () => this.#loop.schedule(),
-      abort: (error) => this.#abort(error),
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
     });
     this.#undos = new Undos(host, this.#replay, {
-      phase: this.#phase,
+      ...shared,
       answers: this.#answers,
       bodies: this.#bodies,
-      writer: this.#writer,
-      open: this.#open,
-      schedule: () => this.#loop.schedule(),
-      abort: (error) => this.#abort(error),
     });
     this.#loop = new RunLoop(host, pacer, {
-      phase: this.#phase,
+      ...shared,
       replay: this.#replay,
       sync: this.#sync,
       answers: this.#answers,
       bodies: this.#bodies,
       linger: this.#linger,
       checkpoints: this.#checkpoints,
-      writer: this.#writer,
       unanswered: this.#unanswered,
       undos: this.#undos,
-      open: this.#open,
       stop: (reason) => this.stop(reason),
-      abort: (error) => this.#abort(error),
     });
 
     // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.

@@ -25,8 +25,7 @@ import type { Timer } from '../../../../shared/clock.js';
 import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.js';
 import { collectResults, readPages } from '../../results.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
-import type { EntryWriter } from './entry-writer.js';
-import type { Phase } from './phase.js';
+import type { SharedRun } from './phase.js';
 import { type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
 import { UNDO_POLICY } from './retries.js';
@@ -42,15 +41,9 @@ import { isSuspension, UnansweredSteps } from './unsettled-calls.js';
 const MAX_REACH_MS = MAX_WAIT_IN_SLOT_MS;
 
 /** What the undos need of their run. */
-interface Run {
-  readonly phase: Phase;
+interface Run extends SharedRun {
   readonly answers: Answers;
   readonly bodies: Bodies;
-  readonly writer: EntryWriter;
-  /** The calls that have no answer yet, by key. */
-  readonly open: Map<string, Call>;
-  schedule(): void;
-  abort(error: unknown): void;
 }
 
 export class Undos {

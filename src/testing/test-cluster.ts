@@ -10,6 +10,7 @@ import { parseDurationOption } from '../client/duration.js';
 import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
 import { nodeId, session } from '../model/ids.js';
 import { NO_RESULT } from '../model/task.js';
+import { getOrCreate } from '../model/util/multimap.js';
 import { QuorateError } from '../protocol/errors.js';
 import type {
   ChildrenOptions,
@@ -22,7 +23,7 @@ import type {
 } from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
 import { sleep, systemClock } from '../shared/clock.js';
-import { defer } from '../shared/deferred.js';
+import { type Deferred, defer } from '../shared/deferred.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
 import { getCurrentOwner } from '../worker/executors/handler/current-attempt.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
@@ -102,7 +103,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   /**
    * The handlers that the clock waits for, by *epoch*, which is the unique number of an attempt.
    */
-  readonly #busy = new Map<number, { readonly done: Promise<void>; resolve(): void }>();
+  readonly #busy = new Map<number, Deferred<void>>();
   /** By epoch. One call of a batch handler counts as an activity of the batch's first attempt. */
   readonly #activities = new Map<number, Activity>();
   /** The names of the handlers whose next success is lost. */
@@ -404,14 +405,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     // A handler is assumed to await its running steps, so it does not count in addition to them.
     const inProgress = Math.max(handlers, steps);
     const waitingForClock = sleeps + (isIdle ? 1 : 0);
-    if (inProgress > waitingForClock) this.#markBusy(epoch);
+    if (inProgress > waitingForClock) getOrCreate(this.#busy, epoch, defer<void>);
     else this.#markIdle(epoch);
-  }
-
-  #markBusy(epoch: number): void {
-    if (this.#busy.has(epoch)) return;
-    const { promise: done, resolve } = defer();
-    this.#busy.set(epoch, { done, resolve });
   }
 
   #markIdle(epoch: number): void {
@@ -443,7 +438,10 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       this.#lastChange = { revision, at: clock.nowMs() };
 
       if (busy.length > 0)
-        await clock.waitReally(Promise.all(busy.map(([, { done }]) => done)), this.#handlerWaitMs);
+        await clock.waitReally(
+          Promise.all(busy.map(([, { promise }]) => promise)),
+          this.#handlerWaitMs,
+        );
       // A handler that is still busy has used up `handlerWait`, so the clock moves on without it.
       for (const [epoch, waited] of busy) {
         if (this.#busy.get(epoch) === waited) this.#markIdle(epoch);

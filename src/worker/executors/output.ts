@@ -6,7 +6,7 @@
  */
 import { type EncodedOutput, encodeOutput } from '../../client/tasks/output.js';
 import type { AttemptResult } from '../../model/task.js';
-import { splitOutput } from '../../model/tasks/output-times.js';
+import { type OutputPiece, splitOutput } from '../../model/tasks/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -53,11 +53,7 @@ export interface ReopenedStore {
 
 /** The last part of a log that an earlier process of the worker has stored. */
 export interface StoredEnd {
-  readonly parts: readonly {
-    readonly stream: OutputStream;
-    readonly bytes: Buffer;
-    readonly time: WallTime | null;
-  }[];
+  readonly parts: readonly OutputPiece<Buffer>[];
   /** Whether the parts begin with the first byte of the output. */
   readonly isWhole: boolean;
   /** The time of the last write. */

@@ -180,11 +180,7 @@ export function createHandlerExecutor(options: {
       if (run.type !== 'handler' || !mustRunAlone(assignment)) return null;
       return handlers.get(run.name)?.singleCalls?.reserve(executor.start) ?? null;
     },
-    start(
-      assignment: Assignment,
-      hooks: ExecutorHooks,
-      resources: AttemptResources = NO_ATTEMPT_RESOURCES,
-    ): RunningAttempt {
+    start(assignment, hooks, resources = NO_ATTEMPT_RESOURCES) {
       if (assignment.run.type !== 'handler')
         return finishedAttempt(
           failure(`handler executor: cannot run a task of type ${assignment.run.type}`),

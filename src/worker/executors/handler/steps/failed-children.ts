@@ -8,6 +8,7 @@ import type { SerializedError } from '../../../../model/task.js';
 import type { FailedChild } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { ExecutionOutcome } from '../../executor.js';
+import { readPages } from '../../results.js';
 import type { SecretMask } from '../../secret-mask.js';
 import type { StepsHost } from './calls.js';
 import { toDerivedName } from './requests.js';
@@ -60,12 +61,9 @@ export async function readFailedChildren(
 ): Promise<FailedChild[]> {
   const failed: FailedChild[] = [];
   let remainingBytes = MAX_ERRORS_BYTES;
-  let cursor: string | null = null;
 
-  do {
-    const page = await port.readFailedChildren(entryIndex, cursor);
-
-    for (const { id, state, error, errors = [] } of page.results) {
+  for await (const page of readPages((cursor) => port.readFailedChildren(entryIndex, cursor))) {
+    for (const { id, state, error, errors = [] } of page) {
       const message = error ?? 'it was retried or deleted after it had failed';
       const code = state === 'cancelled' ? state : null;
       let stored = toStored(errors.length > 0 ? errors : [{ name: '', message, code }]);
@@ -77,8 +75,7 @@ export async function readFailedChildren(
       const index = Number(id.slice(id.lastIndexOf(':') + 1));
       failed.push({ index, id, error: restoreError(stored, errorClasses) as FailedChild['error'] });
     }
-    cursor = page.cursor;
-  } while (cursor !== null);
+  }
 
   return failed;
 }

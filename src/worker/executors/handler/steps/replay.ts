@@ -419,20 +419,15 @@ export class Replay {
   #getOrAddCall(kind: CallKind, entry: HistoryEntry, occurrence: number | null = null): StoredCall {
     const key = toKey(entry.name, occurrence);
     const { fingerprint, nonCancellable = false } = entry;
-    let call = this.calls.get(key);
-    if (call === undefined) {
-      call = {
-        key,
-        name: entry.name,
-        kind,
-        fingerprint,
-        nonCancellable,
-        tries: 0,
-        isInBackoff: false,
-        outcome: null,
-      };
-      this.calls.set(key, call);
-    }
-    return call;
+    return getOrCreate(this.calls, key, () => ({
+      key,
+      name: entry.name,
+      kind,
+      fingerprint,
+      nonCancellable,
+      tries: 0,
+      isInBackoff: false,
+      outcome: null,
+    }));
   }
 }

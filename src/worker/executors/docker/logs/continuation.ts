@@ -25,7 +25,7 @@ import { Attachment } from './attachment.js';
 import { FirstLine } from './first-line.js';
 import { LINE_PART_BYTES, type LogLine } from './frames.js';
 import { countStored, countUnattached, type Line, splitLines, TOLERANCE_MS } from './overlap.js';
-import { LogReader } from './reader.js';
+import { LogReader, type LogReaderOptions } from './reader.js';
 
 const STREAMS = ['stdout', 'stderr'] as const;
 
@@ -53,17 +53,14 @@ interface StoredEndPosition extends LogPosition {
   readonly firstLineAt: WallTime | undefined;
 }
 
-export interface ContinuationOptions {
+export interface ContinuationOptions extends LogReaderOptions {
   readonly docker: Pick<DockerClient, 'attach' | 'inspect' | 'logs' | 'wait'>;
-  readonly id: string;
   readonly output: AttemptOutput;
   readonly clock: Clock;
   /** Ends all requests. The caller must abort it if `run` resolves with false. */
   readonly signal: AbortSignal;
   copy(line: LogLine): void;
   markGap(reason: string): void;
-  /** Called for each frame that is read from the engine's log, even if the frame is not copied. */
-  noteProgress(): void;
 }
 
 export class LogContinuation {

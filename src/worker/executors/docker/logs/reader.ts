@@ -10,11 +10,11 @@ export const MAX_COMPARED_BYTES = 2 << 20;
  */
 const TAIL_LINES = 100;
 
-interface LogReaderOptions {
+export interface LogReaderOptions {
   readonly docker: Pick<DockerClient, 'logs'>;
   readonly id: string;
   readonly signal: AbortSignal;
-  /** Called for each frame that is read. */
+  /** Called for each frame that is read from the engine's log, even if the frame is not copied. */
   noteProgress(): void;
 }
 

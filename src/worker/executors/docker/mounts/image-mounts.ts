@@ -30,6 +30,7 @@ import { PolicyError } from '../policy.js';
 import { type FillOptions, fillDirectory, fillVolume } from './fill.js';
 import { type LateMounts, prepareLateMounts } from './late-mounts.js';
 import { putRestoredFile } from './restored-file.js';
+import { classifyPath } from './volume-files.js';
 
 export interface ImageMountOptions extends FillOptions {
   readonly image: string;
@@ -181,10 +182,7 @@ async function inspectPath(
     if (user && canWrite(user, parent)) return 'unsafe';
 
     path = join(path, part);
-    const found = await lstat(path).then(
-      (stats) => (stats.isDirectory() ? 'directory' : 'unsafe'),
-      ({ code }: NodeJS.ErrnoException) => (code === 'ENOENT' ? 'missing' : 'unsafe'),
-    );
+    const found = await classifyPath(path);
     if (found !== 'directory') return found;
   }
   return 'directory';

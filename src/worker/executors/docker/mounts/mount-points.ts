@@ -1,11 +1,11 @@
-import { lstat, stat } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services/services.js';
 import type { Mount } from '../../../../model/task.js';
 import type { DockerClient } from '../client.js';
 import { findUser, packArchive } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';
-import { createParents } from './volume-files.js';
+import { classifyPath, createParents } from './volume-files.js';
 
 /**
  * Creates the missing mount points for those `mounts` that lie inside a volume. The engine cannot
@@ -24,10 +24,7 @@ export async function createMountPoints(
   for (const { source, target } of mounts) {
     if (!isWithin(target, volume.target)) continue;
     const name = relative(volume.target, target);
-    const isMissing = await lstat(join(volume.source, name)).then(
-      () => false,
-      (error: NodeJS.ErrnoException) => error.code === 'ENOENT',
-    );
+    const isMissing = (await classifyPath(join(volume.source, name))) === 'missing';
     if (!isMissing) continue;
 
     const isTmpfs = source === undefined;

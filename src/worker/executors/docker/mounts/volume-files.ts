@@ -81,15 +81,19 @@ async function listMissingParents(volume: Mount, target: string): Promise<string
   let path = '';
   for (const name of parentNames) {
     path = join(path, name);
-    const found = await lstat(join(volume.source, path)).then(
-      (stats) => (stats.isDirectory() ? 'directory' : 'other'),
-      ({ code }: NodeJS.ErrnoException) => (code === 'ENOENT' ? 'missing' : 'other'),
-    );
-    if (found === 'other') break;
+    const found = await classifyPath(join(volume.source, path));
+    if (found === 'unsafe') break;
     if (found === 'missing') missing.push(path);
   }
   return missing;
 }
+
+/** A path is unsafe if it is a link or a file, or if it cannot be inspected. */
+export const classifyPath = (path: string): Promise<'directory' | 'missing' | 'unsafe'> =>
+  lstat(path).then(
+    (stats) => (stats.isDirectory() ? 'directory' : 'unsafe'),
+    ({ code }: NodeJS.ErrnoException) => (code === 'ENOENT' ? 'missing' : 'unsafe'),
+  );
 
 /** Removes the files of ended attempts beside a volume. Never rejects. */
 export async function pruneVolumeFiles(

@@ -17,7 +17,7 @@ import { join } from 'node:path';
 import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { findDockerSocket } from '../../../src/worker/executors/docker/find-socket.js';
+import { findDockerSocket } from '../../../src/worker/executors/docker/docker-config.js';
 import { pullImage } from '../../../src/worker/executors/docker/images/pull.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
 import { childrenOf } from '../../support/e2e/children.js';

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { findHome } from '../../../shared/user-directories.js';
 
@@ -25,7 +25,7 @@ export const readDockerConfig = (environment: NodeJS.ProcessEnv): DockerConfig =
   readConfigFile(environment, 'config.json');
 
 /** The engine's address in the context chosen by `docker context use`, or '' without one. */
-export function findContextHost(environment: NodeJS.ProcessEnv): string {
+function findContextHost(environment: NodeJS.ProcessEnv): string {
   try {
     const name = environment['DOCKER_CONTEXT'] || readDockerConfig(environment).currentContext;
     if (!name) return '';
@@ -59,4 +59,25 @@ export function parseConfig(text: string, source: string): object {
   } catch {
     throw new Error(`${source} is not valid JSON`);
   }
+}
+
+/**
+ * Finds the engine's socket. If DOCKER_HOST is set, it decides, and the result is null unless it
+ * names a Unix socket. Otherwise the function tries Docker's current context, and then the usual
+ * paths of Docker and Podman. If none of them exists, it returns Docker's default path.
+ */
+export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
+  const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
+  if (dockerHost !== '')
+    return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
+
+  const contextHost = findContextHost(environment);
+  if (contextHost.startsWith('unix://')) return contextHost.slice('unix://'.length);
+
+  const userSockets =
+    runtimeDir === ''
+      ? []
+      : [join(runtimeDir, 'docker.sock'), join(runtimeDir, 'podman', 'podman.sock')];
+  const candidates = ['/var/run/docker.sock', ...userSockets, '/run/podman/podman.sock'];
+  return candidates.find((path) => existsSync(path)) ?? (candidates[0] as string);
 }

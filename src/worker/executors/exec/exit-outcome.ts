@@ -1,7 +1,11 @@
 /** Turns the exit of a program into the outcome of its attempt. */
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { AttemptResult } from '../executor.js';
-import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
+import {
+  type AttemptResult,
+  codedFailure,
+  createOutcome,
+  type ExecutionOutcome,
+} from '../executor.js';
 import { signalName } from '../signals.js';
 import { readValueFile, succeedWith } from '../value-file.js';
 import type { Program, ProgramExit } from './launcher.js';
@@ -36,31 +40,26 @@ export function toExitOutcome(
 ): ExecutionOutcome {
   const cause = signal === null ? `exited with code ${code}` : `killed by ${formatSignal(signal)}`;
   const wasKilled = signal === SIGKILL || code === SIGNAL_EXIT_BASE + SIGKILL;
+  const outOfMemory = (message: string) => codedFailure('outOfMemory', message, fields);
 
   // Check this before the exit code, because a shell pipeline exits with 0 if only its first
   // command was killed.
   const exhausted = group?.outOfMemory(wasKilled) ?? null;
   if (exhausted === 'task')
-    return codedFailure(
-      'outOfMemory',
+    return outOfMemory(
       `it took more than the ${assignment.resources?.memoryMiB} MiB of memory that it asked for (${cause})`,
-      fields,
     );
   if (exhausted === 'node')
-    return codedFailure(
-      'outOfMemory',
+    return outOfMemory(
       `the node ran out of memory for tasks, and the kernel killed a process of this one (${cause})`,
-      fields,
     );
 
   if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
   // An instance of a service returns no value, so there is no result to doubt or to read.
   if (assignment.instance !== undefined) return createOutcome('succeeded', fields);
   if (exhausted === 'possibly')
-    return codedFailure(
-      'outOfMemory',
+    return outOfMemory(
       `the node ran out of memory, and the kernel killed a process that may have been one of this task (${cause}): a worker needs control groups to tell`,
-      fields,
     );
   return succeedWith(readValueFile(program.scratch, program.user?.uid), fields);
 }

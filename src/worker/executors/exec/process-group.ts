@@ -10,10 +10,9 @@ import type { Readable, Writable } from 'node:stream';
 import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ProcessLauncher, Program, ProgramEvents } from './launcher.js';
-import { withNoNewPrivileges } from './no-new-privileges.js';
 import { OutputPipes, type WriteEnds } from './output-pipes.js';
 import type { ProcessReaper } from './reaper.js';
-import { parseStartFailure, toStartCommand } from './start-script.js';
+import { parseStartFailure, toStartCommand, withNoNewPrivileges } from './start-script.js';
 import { hasClaimedDescendants, listGroupRoots } from './stop-scope.js';
 
 /** How often to check whether the group has processes left after its program has ended. */

@@ -111,7 +111,7 @@ export interface HistoryEntry {
   readonly totalDelay?: number;
   /**
    * For children: a hash of their handlers and inputs. For a step: set if a note completes its
-   * value.
+   * value. For an `undoable` entry: set if its step runs in parallel with another call.
    */
   readonly fingerprint?: string;
   /** For a backoff, sleep, wait or children: cancelling the task does not end this wait. */

@@ -1,4 +1,5 @@
 /** What could keep a saga from being undone, or hide that it was not. undo.test.ts has the basics. */
+import pLimit from 'p-limit';
 import { type HandlerContext, PostponeError } from '../../../../src/index.js';
 import t, { type Test } from '../../../support/exact-tap.js';
 import { containing } from '../../../support/pattern.js';
@@ -323,6 +324,35 @@ t.test(
     t.same(log, ['charge', 'insure', '-charge']);
   },
 );
+
+for (const kind of ['step', 'children'] as const)
+  t.test(`a busy limiter does not change the order of undos (${kind})`, async (t) => {
+    const { cluster, client, log, submit, work, undo, stateAfter } = await startSaga(t);
+    const limit = pLimit(1);
+    await submit(async (role: string | null, context) => {
+      if (role === 'child') return log.push('ship');
+      if (role === 'rival') return limit(() => cluster.sleep('5m'));
+
+      const children = [{ name: 'main', input: 'child' }];
+      const ship = async () => {
+        if (kind === 'step') return limit(() => work(context, 'ship'));
+        await limit(() => context.step('pack', () => {}));
+        return context.runChildren('ship', children, { undo: undo('ship') });
+      };
+      await work(context, 'charge');
+      return Promise.all([ship(), context.waitForSignal('invoice')]);
+    });
+
+    await cluster.advance('1s');
+    await client.submit('main', 'rival');
+    await cluster.advance('1s');
+    await client.cancel('main');
+    t.same(await stateAfter('10m'), ['failed', 'outstanding']);
+
+    await client.retry('main');
+    t.same(await stateAfter('1m'), ['failed', 'done']);
+    t.same(log, ['charge', 'ship', '-ship', '-charge']);
+  });
 
 t.test('an outage between two steps does not change the order of their undos', async (t) => {
   const { cluster, client, log, submit, work, stateAfter } = await startSaga(t);

@@ -84,6 +84,8 @@ export type Note =
  * because a worker may be lost after storing the note and before storing the value.
  */
 export const HAS_PARTS = 'parts';
+/** The `fingerprint` of an `undoable` entry whose step began while another call was open. */
+export const IS_PARALLEL = 'parallel';
 
 export type CallKind = 'step' | 'sleep' | 'wait' | 'children';
 
@@ -143,7 +145,10 @@ export class Replay {
    * The steps and children with an `undo` that have begun since the last irreversible step, by name.
    * `index` says in which order they began, and `undoKey` is the key of the step that runs the `undo`.
    */
-  readonly undoable = new Map<string, { readonly index: number; readonly undoKey: string }>();
+  readonly undoable = new Map<
+    string,
+    { readonly index: number; readonly undoKey: string; readonly isParallel: boolean }
+  >();
   /** Whether the managers know that the task has an irreversible step. */
   hasIrreversibleStep = false;
   /** The index of the last `irreversibleDone` entry, or -1. */
@@ -272,7 +277,7 @@ export class Replay {
       case 'note':
         return this.#addNote(entry, index);
       case 'undoable':
-        this.#addUndoable(name, index);
+        this.#addUndoable(entry, index);
         return null;
       case 'irreversible':
         this.hasIrreversibleStep = true;
@@ -291,10 +296,11 @@ export class Replay {
     }
   }
 
-  #addUndoable(name: string, entryIndex: number): void {
+  #addUndoable({ name, fingerprint }: HistoryEntry, entryIndex: number): void {
     // If a deploy has added the `undo` to a finished step, the entry comes after later steps.
     const index = this.calls.get(toKey(name))?.outcome?.index ?? entryIndex;
-    this.undoable.set(name, { index, undoKey: toKey(toUndoName(name)) });
+    const isParallel = fingerprint === IS_PARALLEL;
+    this.undoable.set(name, { index, undoKey: toKey(toUndoName(name)), isParallel });
   }
 
   #addStepOutcome(entry: HistoryEntry, index: number): StoredCall {

@@ -26,7 +26,7 @@ import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '.
 import { collectResults, readPages } from '../../results.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
 import type { SharedRun } from './phase.js';
-import { type Replay, toKey } from './replay.js';
+import { IS_PARALLEL, type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
 import { UNDO_POLICY } from './retries.js';
 import type { Answers } from './settle-calls.js';
@@ -118,7 +118,11 @@ export class Undos {
   declare(call: Call): boolean {
     if (call.undo === undefined || this.#replay.undoable.has(call.name)) return true;
     if (this.#replay.isKept(call.name)) return true;
-    if (!this.#declared.has(call.name)) this.#run.writer.append(call, { kind: 'undoable' });
+    if (this.#declared.has(call.name)) return false;
+
+    const { open, writer } = this.#run;
+    const isParallel = open.size > (open.has(call.key) ? 1 : 0);
+    writer.append(call, { kind: 'undoable', ...(isParallel && { fingerprint: IS_PARALLEL }) });
     this.#declared.add(call.name);
     return false;
   }
@@ -148,7 +152,7 @@ export class Undos {
 
     const name = this.#findNext(() => true);
     const runnable = this.#maySkipUnreached()
-      ? this.#findNext((due) => this.#reached.has(due))
+      ? this.#findNext((due) => !this.#isMissing(due))
       : name;
     const reached = runnable === null ? undefined : this.#reached.get(runnable);
     if (name === null) {
@@ -185,6 +189,14 @@ export class Undos {
     const retried = this.#findNext((name) => calls.has(toKey(toUndoName(name))));
     this.#hasWaited ||= retried !== null && retried !== this.#findNext(() => true);
     return this.#hasWaited;
+  }
+
+  /**
+   * Whether the code no longer has this step. The replay may have ended in another branch while a
+   * parallel step is still queued behind a limiter, so such a step never counts as missing.
+   */
+  #isMissing(name: string): boolean {
+    return !this.#reached.has(name) && !this.#replay.undoable.get(name)?.isParallel;
   }
 
   /**

@@ -12,9 +12,7 @@ import { getServiceStatus } from '../summaries/services.js';
 import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.js';
 import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
 import { computeChannelAlerts } from './channels.js';
-import { computeCrashLoopAlerts } from './crash-loops.js';
 import { listTrouble } from './failing-nodes.js';
-import { computeImageVolumeAlerts } from './image-volumes.js';
 import {
   computeClockAlerts,
   computeControllerAlerts,
@@ -38,7 +36,12 @@ import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from
 import { computeRestorePauseAlerts } from './restore.js';
 import { computeScheduleAlerts } from './schedules.js';
 import { findCause } from './service-causes.js';
-import { computeMemoryAlerts, computeServiceAlerts } from './services.js';
+import {
+  computeCrashLoopAlerts,
+  computeImageVolumeAlerts,
+  computeMemoryAlerts,
+  computeServiceAlerts,
+} from './services.js';
 import type { AlertSources } from './sources.js';
 import { computeSpreadAlerts } from './spread.js';
 import { computeBlockAlerts, computeStallAlerts } from './stalls.js';

@@ -1,5 +1,12 @@
+import {
+  CRASH_LOOP_CRASHES,
+  CRASH_LOOP_WINDOW_MS,
+  findCrashLoop,
+} from '../../cluster/queries/services/crash-loops.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import { inScope, type Scope } from '../../model/access/scope.js';
 import {
+  type Alert,
   type AlertCode,
   compareAlerts,
   createAlert,
@@ -7,7 +14,10 @@ import {
 } from '../../model/alert.js';
 import { taskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import type { WallTime } from '../../model/time.js';
+import { asRunning, getVersion } from '../../model/service.js';
+import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-volumes.js';
+import { summarizeError } from '../../model/tasks/error-text.js';
+import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { Replica } from '../replica/replica.js';
 import type { ServiceStatus } from '../summaries/services.js';
 import type { DiagnosedService } from './service-causes.js';
@@ -135,4 +145,61 @@ export function computeMemoryAlerts(
     if (byService.size === maxNamed) break;
   }
   return [...byService.values()];
+}
+
+/**
+ * The services that have crashed three times within ten minutes. Each crash leaves the service
+ * degraded for a moment. The alert goes on during that moment, because Prometheus would otherwise
+ * begin its wait again at every crash, and would never fire.
+ */
+export function computeCrashLoopAlerts(
+  { services }: ClusterState,
+  statuses: readonly ServiceStatus[],
+  nowMs: ClusterTime,
+  maxNamed = MAX_NAMED_SERVICES,
+): Alert[] {
+  return statuses
+    .filter(isLeftAlone)
+    .flatMap(({ id }) => {
+      const service = services.byId.get(id);
+      const last = service && findCrashLoop(service, asRunning(service).version, nowMs);
+      if (!last) return [];
+
+      const text = `Service ${id} keeps crashing: its instances have failed at least ${CRASH_LOOP_CRASHES} times within ${CRASH_LOOP_WINDOW_MS / 60_000} minutes. The last reason was: ${summarizeError(last.reason)}`;
+      return createAlert('serviceCrashLooping', id, text, `services/${id}`);
+    })
+    .slice(0, maxNamed);
+}
+
+/**
+ * Whether the service should have instances, and nothing is replacing them. An update that is held
+ * replaces nothing, and may wait for its migration for an hour.
+ */
+function isLeftAlone({ state, held, counts }: ServiceStatus): boolean {
+  const isReplacing = state === 'removing' || (state === 'updating' && !held);
+  return !isReplacing && counts.desired > 0;
+}
+
+/**
+ * The services whose image declares a VOLUME that no volume keeps. That path may hold only a cache,
+ * so the alert ends an hour after the version was created.
+ */
+export function computeImageVolumeAlerts(
+  state: ClusterState,
+  scope: Scope,
+  nowMs: number,
+  maxNamed = MAX_NAMED_SERVICES,
+): Alert[] {
+  return [...state.services.byId.values()]
+    .filter(({ queue, replicas }) => inScope(scope, queue) && replicas !== 0)
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
+    .flatMap((service) => {
+      const { id } = service;
+      const { template, createdAt } = getVersion(service);
+      const [path] = listUnkeptPaths(service, template);
+      if (path === undefined || nowMs - createdAt >= HOUR_MS) return [];
+      const text = `Service ${id}: ${describeUnkeptPath(path)}.`;
+      return createAlert('imageVolumeNotKept', id, text, `services/${id}`);
+    })
+    .slice(0, maxNamed);
 }

@@ -3,7 +3,9 @@ import { type DetailedAlert, isSentByDefault } from '../../model/alert.js';
 import { computeDetailedAlerts } from '../alerts/alerts.js';
 import { computeQuorumAlerts } from '../alerts/managers.js';
 import type { AlertSources } from '../alerts/sources.js';
+import type { Notifier } from '../notify/notifier.js';
 import { getLastingSubject } from '../notify/problems.js';
+import type { Replica } from '../replica/replica.js';
 
 const MAX_SUBJECTS_PER_CODE = 20;
 
@@ -49,4 +51,28 @@ export function toAlertSamples(alerts: readonly DetailedAlert[]): Sample[] {
     samples.set(key, [labels, countSoFar + 1]);
   }
   return [...samples.values()];
+}
+
+/**
+ * Adds the deliveries to the notification channels. A cluster has at most MAX_CHANNELS channels.
+ */
+export function addNotificationMetrics(
+  { counter }: MetricsPage,
+  replica: Replica,
+  notifier: Notifier | undefined,
+): void {
+  counter(
+    'notifications_total',
+    'Attempts of this manager to deliver a message or a heartbeat, by channel and outcome',
+    ['channel', 'outcome'],
+    () =>
+      [...replica.state.notifications.channels.values()].flatMap(({ name: channel }) =>
+        (['success', 'failure'] as const).map(
+          (outcome): Sample => [
+            { channel, outcome },
+            notifier?.counts.get(channel)?.[outcome] ?? 0,
+          ],
+        ),
+      ),
+  );
 }

@@ -24,7 +24,7 @@ import { hasJoined } from '../../membership/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { getFailureTolerance } from '../../summaries/failure-tolerance.js';
 import { listPauses } from '../../summaries/pauses.js';
-import { countTasks } from '../../summaries/tasks.js';
+import { countTasks } from '../../summaries/queues.js';
 import { implement } from '../api.js';
 import { toStoreView } from './backups/store.js';
 import type { HandlersOptions } from './options.js';

@@ -34,8 +34,7 @@ import type { Manifest } from '../../../../protocol/schemas/services.js';
 import type { FileNames } from '../../../services/application-names.js';
 import { type Change, diff } from '../../../services/diff.js';
 import { type Caller, requireRole } from '../../../shared/roles.js';
-import { checkDumpCommands } from './dump-commands.js';
-import { parsePolicy, toFileFields } from './parse-policy.js';
+import { checkDumpCommands, parsePolicy, toFileFields } from './parse-policy.js';
 
 /** The file that is being applied. */
 interface AppliedFile {

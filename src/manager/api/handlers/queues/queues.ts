@@ -1,14 +1,19 @@
-/** The routes that show queues and change their settings. */
+/** The routes that show queues, change their settings, and pause them. */
 
 import { listQueueNames } from '../../../../cluster/queries/queues/queues.js';
 import { inScope, scopeOf } from '../../../../model/access/scope.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
+import { taskId } from '../../../../model/ids.js';
 import { QUEUE_CHANGES } from '../../../../model/options/queue.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import type { BodyOf } from '../../../../protocol/http.js';
+import type { PausesResponse } from '../../../../protocol/schemas/cluster.js';
 import { findStarvation } from '../../../leadership/queues/starvation.js';
 import type { Replica } from '../../../replica/replica.js';
 import { MAX_TEXT_DEPTH, measureJson } from '../../../shared/json-size.js';
 import { requireQueueInScope } from '../../../shared/roles.js';
+import { listPauses } from '../../../summaries/pauses.js';
 import { rankQueues } from '../../../summaries/queues.js';
 import { parseOptions } from '../../../tasks/options.js';
 import { type ApiHandlers, type CallContext, implement } from '../../api.js';
@@ -16,6 +21,7 @@ import { formatCursor, invalidCursor, parseNameCursor } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../propose.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from '../read-consistency.js';
+import { identifyCall } from '../repeated-calls.js';
 
 const CURSOR_PREFIX = 'q:';
 
@@ -96,3 +102,29 @@ const listSlowest = (replica: Replica, name: string) =>
     ...task,
     finishedAt: toWallTime(replica.state.clockSegments, task.finishedAt),
   }));
+
+/**
+ * Pauses and resumes a queue, or the whole cluster if no queue is named. A resume with `after`
+ * continues only the group that has halted at that failed task.
+ */
+export function pauseHandlers({ replica }: HandlersOptions) {
+  const change = async (
+    type: 'pause' | 'resume',
+    { queue, after }: BodyOf<'resume'>,
+    context: CallContext,
+  ): Promise<PausesResponse> => {
+    if (after !== undefined && queue === undefined)
+      throw fieldError(['queue'], 'is required with after');
+    const haltedTask = after !== undefined && { after: taskId(after) };
+    const { caller } = context;
+    const call = identifyCall(context, `${type} ${queue ?? ''}`);
+    const command = { type, queue: queue ?? null, ...haltedTask, ...(call && { call }) };
+    await proposeOrThrow(replica, command, caller);
+    return { paused: listPauses(replica.state, scopeOf(caller)) };
+  };
+
+  return implement({
+    pause: ({ body }, context) => change('pause', body, context),
+    resume: ({ body }, context) => change('resume', body, context),
+  });
+}

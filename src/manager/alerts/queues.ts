@@ -9,6 +9,7 @@ import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFull } from '../../model/queue.js';
 import { isFailure } from '../../model/tasks/attempts.js';
+import { pluralize } from '../../model/text/counts.js';
 import { formatDuration } from '../../model/text/durations.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
@@ -24,10 +25,12 @@ const MAX_NAMED_QUEUES = 3;
 const MAX_EXPLAINED_QUEUES = 10;
 const MAX_SAMPLED_GROUPS = 100;
 
-const createQueueAlert = (code: AlertCode, text: string, queue: string | null = null): Alert =>
+export const createQueueAlert = (
+  code: AlertCode,
+  text: string,
+  queue: string | null = null,
+): Alert =>
   createAlert(code, queue, text, queue === null ? 'queues' : `queues/${encodeURIComponent(queue)}`);
-const count = (value: number, one: string, many: string): string =>
-  `${value.toLocaleString('en')} ${value === 1 ? one : many}`;
 
 /** The queues in which nearly all attempts fail. A few are named, and the rest counted. */
 export function computeFailingQueueAlerts(
@@ -43,7 +46,9 @@ export function computeFailingQueueAlerts(
     const deployment = describeRecentDeployment(state, queue, nowMs, scope);
     const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
     const waiting =
-      retrying === 0 ? '' : `, and ${count(retrying, 'task is', 'tasks are')} waiting for a retry`;
+      retrying === 0
+        ? ''
+        : `, and ${pluralize(retrying, 'task is', 'tasks are')} waiting for a retry`;
     const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}.${deployment} See the errors with: quorate failures --queue ${name}`;
     const about = `failures?queue=${encodeURIComponent(name)}`;
     return { ...createAlert('queueFailing', name, text, about), facts: { isDown: true } };
@@ -51,7 +56,7 @@ export function computeFailingQueueAlerts(
 
   const more = failing.length - alerts.length;
   if (more > 0) {
-    const text = `Nearly all attempts are failing in ${count(more, 'more queue', 'more queues')}.`;
+    const text = `Nearly all attempts are failing in ${pluralize(more, 'more queue', 'more queues')}.`;
     alerts.push(createAlert('queueFailing', null, text, 'failures'));
   }
   return alerts;
@@ -66,14 +71,14 @@ export function computeUndoAlerts(
   const queues = [...finished.outstandingUndos].filter(([name]) => inScope(scope, name));
   queues.sort(([a], [b]) => (a < b ? -1 : 1));
   const alerts = queues.slice(0, maxNamed).map(([name, tasks]) => {
-    const text = `In queue ${name}, ${count(tasks, 'task has', 'tasks have')} ended without being undone, so a refund may be owed. Find out why with: quorate tasks --undo outstanding --queue ${name}`;
+    const text = `In queue ${name}, ${pluralize(tasks, 'task has', 'tasks have')} ended without being undone, so a refund may be owed. Find out why with: quorate tasks --undo outstanding --queue ${name}`;
     const about = `tasks?undo=outstanding&queue=${encodeURIComponent(name)}`;
     return createAlert('undoOutstanding', name, text, about);
   });
 
   const more = queues.length - alerts.length;
   if (more > 0) {
-    const text = `Tasks have ended without being undone in ${count(more, 'more queue', 'more queues')}.`;
+    const text = `Tasks have ended without being undone in ${pluralize(more, 'more queue', 'more queues')}.`;
     alerts.push(createAlert('undoOutstanding', null, text, 'tasks?undo=outstanding'));
   }
   return alerts;
@@ -122,14 +127,14 @@ function listLateAlerts(
     );
   });
   if (lateCount > maxNamed) {
-    const text = `${count(lateCount - maxNamed, 'more queue is', 'more queues are')} late.`;
+    const text = `${pluralize(lateCount - maxNamed, 'more queue is', 'more queues are')} late.`;
     alerts.push(createQueueAlert('queueLate', text));
   }
   return alerts;
 }
 
 function describeFull({ name, counts }: QueueView): Alert {
-  const tasks = count(counts.pending, 'pending task', 'pending tasks');
+  const tasks = pluralize(counts.pending, 'pending task', 'pending tasks');
   const text = `Queue ${name} is full with ${tasks}, so new tasks are rejected.`;
   return createQueueAlert('queueFull', text, name);
 }
@@ -150,13 +155,16 @@ function describePaused(
     const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
     const waiting =
-      backlog === 0 ? '' : `, and ${count(backlog, 'task is waiting', 'tasks are waiting')}`;
+      backlog === 0 ? '' : `, and ${pluralize(backlog, 'task is waiting', 'tasks are waiting')}`;
     alerts.push(createQueueAlert('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
   }
   const more = paused.length - maxNamed;
   if (more > 0)
     alerts.push(
-      createQueueAlert('queuePaused', `${count(more, 'more queue is', 'more queues are')} paused.`),
+      createQueueAlert(
+        'queuePaused',
+        `${pluralize(more, 'more queue is', 'more queues are')} paused.`,
+      ),
     );
 
   return alerts;
@@ -171,7 +179,9 @@ function describePausedGroups({ state }: Replica, scope: Scope, maxNamed: number
   return queues.slice(0, maxNamed).map((queue) => {
     const { name, due } = queue;
     const waiting =
-      due.paused === 0 ? '' : `, and ${count(due.paused, 'task is waiting', 'tasks are waiting')}`;
+      due.paused === 0
+        ? ''
+        : `, and ${pluralize(due.paused, 'task is waiting', 'tasks are waiting')}`;
     const text = `In queue ${name}, ${formatPausedGroups(queue)}${waiting}.`;
     return createQueueAlert('queuePaused', text, name);
   });
@@ -195,7 +205,7 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
   const who =
     others === 0
       ? 'is held back'
-      : `and ${count(others, 'other group', 'other groups')} are held back`;
+      : `and ${pluralize(others, 'other group', 'other groups')} are held back`;
   return ` Group ${JSON.stringify(group.name)} ${who}. See the blocking tasks with: quorate queues ${name} --groups`;
 }
 
@@ -236,7 +246,7 @@ function nameBlockers(failing: number, sampled: number): string {
 function describeLate(replica: Replica, queue: QueueView, starvedBy: StarvedBy | null): Alert {
   const { name, backlog, pendingReasons, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
-  const tasks = count(
+  const tasks = pluralize(
     backlog - pendingReasons.paused,
     'task has been waiting',
     'tasks are waiting, the oldest',

@@ -7,6 +7,7 @@ import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 import { type Stall, usesRoom } from '../leadership/queues/stalls.js';
 import type { Replica } from '../replica/replica.js';
+import { createQueueAlert } from './queues.js';
 
 const MAX_NAMED = 3;
 /** The facts of an alert are stored with each channel, so they must stay small. */
@@ -29,19 +30,14 @@ export function computeStallAlerts(
   const stalls = leadership.stalls.list(state, nowMs).filter(({ queue }) => inScope(scope, queue));
   const alerts = stalls.slice(0, maxNamed).map((stall): DetailedAlert => {
     const text = describeStall(state, stall, scope, nowMs);
-    const alert = createAlert(
-      'queueStalled',
-      stall.queue,
-      text,
-      `queues/${encodeURIComponent(stall.queue)}`,
-    );
+    const alert = createQueueAlert('queueStalled', text, stall.queue);
     const blockingQueues = stall.blockingQueues.slice(0, MAX_STORED_QUEUES);
     return { ...alert, facts: { isDown: true, blockingQueues } };
   });
   if (alerts.length === stalls.length) return alerts;
 
   const text = `There are ${stalls.length} stalled queues in all.`;
-  return [...alerts, createAlert('queueStalled', null, text, 'queues')];
+  return [...alerts, createQueueAlert('queueStalled', text)];
 }
 
 function describeStall(

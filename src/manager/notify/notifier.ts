@@ -1,4 +1,5 @@
 import type { Channel, ChannelTarget, Delivery } from '../../model/channel.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 import { atNextPeriod, type Timer } from '../../shared/clock.js';
 import type { NotifierContext } from './context.js';
 import { LeaderNotifier } from './leader.js';
@@ -24,9 +25,7 @@ export class Notifier {
       ...options,
       dateMs: () => options.sources.replica.dateMs(),
       count: (channel, outcome) => {
-        const counts = this.counts.get(channel) ?? { success: 0, failure: 0 };
-        counts[outcome] += 1;
-        this.counts.set(channel, counts);
+        getOrCreate(this.counts, channel, () => ({ success: 0, failure: 0 }))[outcome] += 1;
       },
     };
     this.#leaderless = new LeaderlessNotifier(this.#context, notices);

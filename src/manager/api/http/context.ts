@@ -1,8 +1,10 @@
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import type { WriteStamp } from '../../../protocol/late-write-headers.js';
+import { FORWARDED_HEADER } from '../../../protocol/routes.js';
 import type { Caller } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
+import { getCaller } from './admission.js';
 import type { QueuedRequest } from './queueing.js';
 
 /** The reason of every abort. PERF: without a reason, abort() builds an exception with a stack. */
@@ -21,14 +23,9 @@ export class RequestContext implements CallContext {
   #controller: AbortController | null = null;
 
   /** `open`: long-lived requests, aborted on shutdown or when their credentials expire. */
-  constructor(
-    forwarded: boolean,
-    caller: Caller | null,
-    reply: FastifyReply,
-    open: Set<RequestContext>,
-  ) {
-    this.forwarded = forwarded;
-    this.caller = caller;
+  constructor(reply: FastifyReply, open: Set<RequestContext>) {
+    this.forwarded = reply.request.headers[FORWARDED_HEADER] === '1';
+    this.caller = getCaller(reply.request);
     this.reply = reply;
     this.#open = open;
   }
@@ -39,11 +36,6 @@ export class RequestContext implements CallContext {
 
   /** Only long polls and streams use the signal, so reading it marks the request as long-lived. */
   get signal(): AbortSignal {
-    return this.track();
-  }
-
-  /** Counts the request as long-lived, and returns its signal. */
-  track(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
       this.#open.add(this);

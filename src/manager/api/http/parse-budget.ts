@@ -89,8 +89,6 @@ function findStringEnd(json: Uint8Array, start: number): number {
   return json.length;
 }
 
-const parsedBytes = (json: Uint8Array): number => scanJson(json).heapBytes;
-
 /** Limits the heap that the parsed bodies of all requests take together. */
 export class ParseBudget {
   readonly #maxBytes: number;
@@ -102,13 +100,13 @@ export class ParseBudget {
 
   /**
    * Returns the reserved bytes, which the caller must release, or `overloaded`/`bodyTooLarge`.
-   * `heapBytes` is `parsedBytes(json)`, if the caller has it.
+   * `heapBytes` is the estimate of `scanJson`, if the caller has it.
    */
   reserve(json: Uint8Array, heapBytes?: number): number | QuorateError {
     const worst = json.length * MAX_EXPANSION;
     // PERF: the text is scanned only when space is scarce.
     const hasAmpleSpace = this.#usedBytes + worst < this.#maxBytes / 8;
-    const bytes = heapBytes ?? (hasAmpleSpace ? worst : parsedBytes(json));
+    const bytes = heapBytes ?? (hasAmpleSpace ? worst : scanJson(json).heapBytes);
 
     if (bytes > this.#maxBytes)
       return new QuorateError(

@@ -2,10 +2,9 @@ import type { FastifyInstance } from 'fastify';
 import { contracts, type RequestInput } from '../../../protocol/http.js';
 import { parseStamp, takesStamp } from '../../../protocol/late-write-headers.js';
 import type { Route } from '../../../protocol/routes/route.js';
-import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
+import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { CallContext } from '../api.js';
 import type { LocalServerOptions } from '../local.js';
-import { getCaller } from './admission.js';
 import type { AssignmentStreams } from './assignments.js';
 import { drained, RequestContext } from './context.js';
 import type { EventStreams } from './events.js';
@@ -35,12 +34,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
       config: { name },
       // PERF: if the reply were returned, fastify would watch it with `finished` (3 us of 45).
       handler: (request, reply) => {
-        const context = new RequestContext(
-          request.headers[FORWARDED_HEADER] === '1',
-          getCaller(request),
-          reply,
-          inFlight,
-        );
+        const context = new RequestContext(reply, inFlight);
         if (takesStamp(name)) context.stamp = parseStamp(request.headers);
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });

@@ -446,7 +446,7 @@ export class WorkerGateway {
       let response: unknown;
       connection.openCalls += 1;
       try {
-        response = await handle(input, createContext(caller));
+        response = await handle(input, { forwarded: false, signal: NEVER_ABORTED, caller });
       } finally {
         connection.openCalls -= 1;
       }
@@ -565,11 +565,6 @@ function acknowledge(connection: Connection, ack: number): void {
 
 /** Calls on a connection are never aborted: they are short, and their writes stay committed. */
 const NEVER_ABORTED = new AbortController().signal;
-const createContext = (caller: Caller | null): CallContext => ({
-  forwarded: false,
-  signal: NEVER_ABORTED,
-  caller,
-});
 
 const getJoinToken = ({ peer }: Connection): string | undefined =>
   toWorkerCredential(peer.caller)?.tokenId;

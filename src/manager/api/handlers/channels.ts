@@ -18,7 +18,7 @@ import { measureJson } from '../../shared/json-size.js';
 import { requireDuration } from '../../tasks/options.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './propose.js';
+import { proposeForRevision, proposeOrThrow } from './propose.js';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
   const getChannel = (name: string): Channel => {
@@ -80,8 +80,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
 
     removeChannel: async ({ params: { id } }, { caller }) => {
       await replica.read();
-      const { revision } = await proposeOrThrow(replica, { type: 'removeChannel', id }, caller);
-      return { revision };
+      return proposeForRevision(replica, { type: 'removeChannel', id }, caller);
     },
 
     testChannel: async ({ params: { id } }, { caller }) => {

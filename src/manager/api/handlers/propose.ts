@@ -50,6 +50,12 @@ export async function proposeOrThrow(
   return requireSuccess(outcome, { replica, command, caller });
 }
 
+/** Like `proposeOrThrow`, for a route that responds only with the revision of its change. */
+export async function proposeForRevision(...proposal: Parameters<typeof proposeOrThrow>) {
+  const { revision } = await proposeOrThrow(...proposal);
+  return { revision };
+}
+
 /** Throws a rejection as QuorateError. */
 export function requireSuccess(outcome: Outcome | undefined, proposal: Proposal): Success {
   // Only the scheduler's commands have the outcome `assigned`.

@@ -38,14 +38,7 @@ export class AssignmentStreams {
         throw tooManyCalls(`${this.#maxOpen} workers are connected already`);
       const stream = await this.#handle(input, context);
 
-      reply.hijack();
-      this.#replies.count('watchAssignments', 200);
-      raw.writeHead(200, {
-        'content-type': 'application/x-ndjson',
-        'cache-control': 'no-store',
-        // nginx would otherwise hold lines back until its buffer is full.
-        'x-accel-buffering': 'no',
-      });
+      this.#replies.beginStream('watchAssignments', 'application/x-ndjson', reply);
       // Sent at once, so that the worker knows that it is connected before the first line.
       raw.flushHeaders();
 

@@ -70,14 +70,7 @@ export class EventStreams {
     try {
       const stream = await this.#handle({ ...input, query }, context);
 
-      reply.hijack();
-      this.#replies.count('watchEvents', 200);
-      raw.writeHead(200, {
-        'content-type': format.type,
-        'cache-control': 'no-store',
-        // nginx would otherwise hold lines back until its buffer is full.
-        'x-accel-buffering': 'no',
-      });
+      this.#replies.beginStream('watchEvents', format.type, reply);
 
       for await (const lines of stream) {
         const hasRoom = raw.write(lines.map(format.text).join(''));

@@ -112,6 +112,18 @@ export class Replies {
     return response;
   }
 
+  /** Takes the response over from fastify, and begins a stream of lines. */
+  beginStream(name: string, contentType: string, reply: FastifyReply): void {
+    reply.hijack();
+    this.count(name, 200);
+    reply.raw.writeHead(200, {
+      'content-type': contentType,
+      'cache-control': 'no-store',
+      // nginx would otherwise hold lines back until its buffer is full.
+      'x-accel-buffering': 'no',
+    });
+  }
+
   /** Like `fail`, for a stream of `what`. A stream that has already begun can only be cut off. */
   failStream(what: string, error: unknown, reply: FastifyReply, fields = {}): void {
     const { raw, request } = reply;

@@ -33,7 +33,7 @@ import { ownershipError } from '../../access/node-owners.js';
 import { toNodeKey } from '../../access/node-token.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
+import { proposeForRevision, proposeOrThrow } from '../propose.js';
 import { identifyCall } from '../repeated-calls.js';
 import { listOldCaUsers } from './ca-users.js';
 
@@ -125,12 +125,7 @@ export function certificateHandlers({
       if (!replica.leadershipConfirmed) await replica.read();
       const worker = requireWorkerClaim(replica, caller, name, toNodeKey(secret));
       const id = `worker/${name}/node-token`;
-      const outcome = await proposeOrThrow(
-        replica,
-        { type: 'issueCertificate', id, worker },
-        caller,
-      );
-      return { revision: outcome.revision };
+      return proposeForRevision(replica, { type: 'issueCertificate', id, worker }, caller);
     },
 
     // Only adds a manager's certificate to the audit log.
@@ -140,12 +135,8 @@ export function certificateHandlers({
           'invalidRequest',
           'only a manager can report its certificates: connect with its certificate, not a token',
         );
-      const outcome = await proposeOrThrow(
-        replica,
-        { type: 'issueCertificate', id: `manager/${caller.boundTo}/${serial}` },
-        caller,
-      );
-      return { revision: outcome.revision };
+      const id = `manager/${caller.boundTo}/${serial}`;
+      return proposeForRevision(replica, { type: 'issueCertificate', id }, caller);
     },
 
     rotateCa: async (_input, context) => {

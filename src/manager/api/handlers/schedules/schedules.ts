@@ -21,7 +21,7 @@ import { createMountCheck } from '../../../tasks/mount-writers.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseNameCursor } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, proposeOne, proposeOrThrow } from '../propose.js';
+import { COMMAND_BYTES, proposeForRevision, proposeOne, proposeOrThrow } from '../propose.js';
 import { DEFAULT_PAGE_SIZE, untilConsistent } from '../read-consistency.js';
 import { toError } from '../rejections.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from './spec.js';
@@ -84,14 +84,8 @@ export function scheduleHandlers(options: HandlersOptions) {
       }
     },
 
-    removeSchedule: async ({ params }, { caller }) => {
-      const { revision } = await proposeOrThrow(
-        replica,
-        { type: 'removeSchedule', id: scheduleId(params.id) },
-        caller,
-      );
-      return { revision };
-    },
+    removeSchedule: ({ params }, { caller }) =>
+      proposeForRevision(replica, { type: 'removeSchedule', id: scheduleId(params.id) }, caller),
 
     pauseSchedule: async ({ params }, { caller }) => {
       await proposeOrThrow(replica, { type: 'pauseSchedule', id: scheduleId(params.id) }, caller);

@@ -23,7 +23,7 @@ import { secretNotFound } from '../../../shared/errors.js';
 import { measureJson, requireSize } from '../../../shared/json-size.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
+import { proposeForRevision, proposeOrThrow } from '../propose.js';
 import { untilConsistent } from '../read-consistency.js';
 
 const MAX_REQUEST_BYTES = 1 << 20;
@@ -82,8 +82,7 @@ export function secretHandlers(options: HandlersOptions) {
 
     removeSecret: async ({ params: { id } }, { caller }) => {
       await replica.read();
-      const { revision } = await proposeOrThrow(replica, { type: 'removeSecret', id }, caller);
-      return { revision };
+      return proposeForRevision(replica, { type: 'removeSecret', id }, caller);
     },
   });
 }

@@ -26,7 +26,7 @@ import { requireDuration, timeMs } from '../../../tasks/options.js';
 import { type CallContext, implement } from '../../api.js';
 import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
+import { proposeForRevision, proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.js';
 import { findRecordedCall, identifyCall } from '../repeated-calls.js';
 import { listOrRetryDependents } from '../workflows/cascades.js';
@@ -306,12 +306,12 @@ function stepHandlers({ replica, config }: HandlersOptions) {
         payload,
         ...(requestId !== undefined && { requestId }),
       };
-      return { revision: (await proposeOrThrow(replica, command, caller, bytes)).revision };
+      return proposeForRevision(replica, command, caller, bytes);
     },
 
     wakeTask: async ({ params, body: { name } }, { caller }) => {
       const command: Command = { type: 'wake', taskId: toTaskId(params.id), name };
-      return { revision: (await proposeOrThrow(replica, command, caller)).revision };
+      return proposeForRevision(replica, command, caller);
     },
 
     listCheckpoints: async (

@@ -12,7 +12,6 @@ import { getServiceStatus } from '../summaries/services.js';
 import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.js';
 import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
 import { computeChannelAlerts } from './channels.js';
-import { listTrouble } from './failing-nodes.js';
 import {
   computeClockAlerts,
   computeControllerAlerts,
@@ -30,6 +29,7 @@ import {
   computeNodeDiskAlerts,
   computeNodeProblemAlerts,
   computeSilentNodeAlerts,
+  listTrouble,
 } from './nodes.js';
 import { computeProxyAlerts } from './proxy.js';
 import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from './queues.js';
@@ -41,9 +41,9 @@ import {
   computeImageVolumeAlerts,
   computeMemoryAlerts,
   computeServiceAlerts,
+  computeSpreadAlerts,
 } from './services.js';
 import type { AlertSources } from './sources.js';
-import { computeSpreadAlerts } from './spread.js';
 import { computeBlockAlerts, computeStallAlerts } from './stalls.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';

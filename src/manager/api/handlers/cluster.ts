@@ -1,6 +1,6 @@
 /**
- * The routes about the cluster as a whole: its leader, its settings, its upgrade, and
- * verifications, in which the managers compare their states.
+ * The routes about the cluster as a whole: its leader, its settings, its upgrade, its targets for
+ * Prometheus, and verifications, in which the managers compare their states.
  */
 
 import { NO_SERVER } from '../../../../raft/ids.js';
@@ -13,6 +13,7 @@ import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
+import type { ResponseOf } from '../../../protocol/http.js';
 import type {
   ClusterVersionView,
   ClusterView,
@@ -21,6 +22,7 @@ import type {
 import type { Verification } from '../../../protocol/schemas/managers.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { hasJoined } from '../../membership/address-book.js';
+import { listScrapeTargets } from '../../membership/scrape-targets.js';
 import type { Replica } from '../../replica/replica.js';
 import { getFailureTolerance } from '../../summaries/failure-tolerance.js';
 import { listPauses } from '../../summaries/pauses.js';
@@ -214,5 +216,38 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
     disk: replica.monitor.disk(),
     version,
     clusterVersion: versionView(state),
+  };
+}
+
+type Target = ResponseOf<'listTargets'>[number];
+
+/** Only the leader responds, because Prometheus drops all targets after an empty list. */
+export function prometheusHandlers({ replica, config }: HandlersOptions) {
+  return implement({
+    listTargets: async () => {
+      requireLeadership(replica);
+      await replica.read();
+      return listScrapeTargets(replica.members.managers, replica.state).map(
+        ({ address, component, name, labels }) =>
+          toTarget(address, { cluster: config.clusterId, component, name }, labels),
+      );
+    },
+  });
+}
+
+/** Sanitizes `userLabels`, because Prometheus rejects the whole response for one invalid name. */
+function toTarget(
+  address: string,
+  labels: { readonly [name: string]: string },
+  userLabels: { readonly [name: string]: string },
+): Target {
+  const [scheme, hostPort] = address.split('://') as [string, string];
+  const prefixed = Object.entries(userLabels).map(([name, value]) => [
+    `label_${name.replace(/[^A-Za-z0-9_]/g, '_')}`,
+    value,
+  ]);
+  return {
+    targets: [hostPort],
+    labels: { __scheme__: scheme, ...labels, ...Object.fromEntries(prefixed) },
   };
 }

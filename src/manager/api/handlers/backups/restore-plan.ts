@@ -21,9 +21,9 @@ import {
   checkWorker,
   chooseNode,
   describeHeldApplications,
+  planTemporaryInstances,
 } from './restore-node.js';
 import { type PlannedVolume, planVolume } from './restore-sources.js';
-import { planTemporaryInstances } from './temporary-instances.js';
 
 interface PlanRequest {
   /** The volume that the user has asked for. */

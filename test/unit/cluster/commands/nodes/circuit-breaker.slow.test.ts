@@ -23,7 +23,7 @@ import { queueView } from '../../../../../src/cluster/queries/queues/queues.js';
 import { nodeView } from '../../../../../src/cluster/queries/views.js';
 import { FAILURE_RATE_BYTES } from '../../../../../src/cluster/state/sizes.js';
 import { checkNodeSpace, getNodeLimit } from '../../../../../src/cluster/state/usage.js';
-import { listTrouble } from '../../../../../src/manager/alerts/failing-nodes.js';
+import { listTrouble } from '../../../../../src/manager/alerts/nodes.js';
 import { findBottleneck } from '../../../../../src/manager/leadership/queues/bottleneck.js';
 import { EVERYTHING } from '../../../../../src/model/access/scope.js';
 import { nodeId, taskId } from '../../../../../src/model/ids.js';

@@ -9,7 +9,7 @@
  */
 
 import { toAssignment } from '../../../../../src/cluster/queries/views.js';
-import { listTrouble } from '../../../../../src/manager/alerts/failing-nodes.js';
+import { listTrouble } from '../../../../../src/manager/alerts/nodes.js';
 import { EVERYTHING } from '../../../../../src/model/access/scope.js';
 import type { ReportItem } from '../../../../../src/model/command.js';
 import { nodeId, taskId } from '../../../../../src/model/ids.js';

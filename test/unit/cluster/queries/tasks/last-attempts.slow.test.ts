@@ -10,7 +10,7 @@
  * are bounds for a heuristic, not exact results.
  */
 
-import { listTrouble } from '../../../../../src/manager/alerts/failing-nodes.js';
+import { listTrouble } from '../../../../../src/manager/alerts/nodes.js';
 import { EVERYTHING } from '../../../../../src/model/access/scope.js';
 import { taskId } from '../../../../../src/model/ids.js';
 import type { Task } from '../../../../../src/model/task.js';

@@ -1,6 +1,6 @@
 /** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
 
-import { listTrouble } from '../../../../../../src/manager/alerts/failing-nodes.js';
+import { listTrouble } from '../../../../../../src/manager/alerts/nodes.js';
 import { computeScheduleAlerts } from '../../../../../../src/manager/alerts/schedules.js';
 import {
   formatNodePosition,

@@ -159,13 +159,10 @@ function describePaused(
     alerts.push(createQueueAlert('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
   }
   const more = paused.length - maxNamed;
-  if (more > 0)
-    alerts.push(
-      createQueueAlert(
-        'queuePaused',
-        `${pluralize(more, 'more queue is', 'more queues are')} paused.`,
-      ),
-    );
+  if (more > 0) {
+    const text = `${pluralize(more, 'more queue is', 'more queues are')} paused.`;
+    alerts.push(createQueueAlert('queuePaused', text));
+  }
 
   return alerts;
 }

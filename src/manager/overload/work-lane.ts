@@ -85,6 +85,12 @@ interface Queue {
   readonly rejections: TimeShare;
 }
 
+const createQueue = (maxDelayMs: number, rejectionShare: number): Queue => ({
+  jobs: new Denque(),
+  maxDelayMs,
+  rejections: new TimeShare(rejectionShare),
+});
+
 /** When the oldest job of the queue arrived, or infinity if the queue is empty. */
 const getOldestAt = ({ jobs }: Queue): MonotonicTime =>
   jobs.peekFront()?.queuedAt ?? Number.POSITIVE_INFINITY;
@@ -95,20 +101,12 @@ export class Lane {
   /** The number of jobs that were rejected. */
   shed = 0;
   readonly #byPatience: Record<Patience, Queue> = {
-    short: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
-    newcomer: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
-    eager: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
-    long: { jobs: new Denque(), maxDelayMs: MAX_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
-    veryLong: {
-      jobs: new Denque(),
-      maxDelayMs: MAX_VERY_LONG_DELAY_MS,
-      rejections: new TimeShare(0.1),
-    },
-    insistent: {
-      jobs: new Denque(),
-      maxDelayMs: MAX_LONG_DELAY_MS,
-      rejections: new TimeShare(0.02),
-    },
+    short: createQueue(MAX_DELAY_MS, 0.15),
+    newcomer: createQueue(MAX_DELAY_MS, 0.15),
+    eager: createQueue(MAX_DELAY_MS, 0.15),
+    long: createQueue(MAX_LONG_DELAY_MS, 0.1),
+    veryLong: createQueue(MAX_VERY_LONG_DELAY_MS, 0.1),
+    insistent: createQueue(MAX_LONG_DELAY_MS, 0.02),
   };
   readonly #queues = Object.values(this.#byPatience);
   /**

@@ -17,8 +17,8 @@ interface WatchOptions {
 export class Connections {
   /** Connections that were rejected because there were too many. */
   dropped = 0;
-  /** Counts a response for the metrics, by the name of its route, which is always `other` here. */
-  readonly #count: (name: string, status: number) => void;
+  /** Counts a response for the metrics. */
+  readonly #count: (status: number) => void;
   readonly #all = new Set<Socket>();
   /** Connections without a request yet. Node.js counts them as busy, not as idle. */
   readonly #unused = new Set<Socket>();
@@ -31,7 +31,7 @@ export class Connections {
   /** Connections that have sent invalid bytes. */
   readonly #ending = new WeakSet<Socket>();
 
-  constructor(count: (name: string, status: number) => void) {
+  constructor(count: (status: number) => void) {
     this.#count = count;
   }
 
@@ -59,7 +59,7 @@ export class Connections {
     });
 
     server.on('checkExpectation', (_request, response: ServerResponse) => {
-      this.#count('other', 400);
+      this.#count(400);
       response.setHeader('connection', 'close');
       writeProblem(
         response,
@@ -167,7 +167,7 @@ export class Connections {
       return;
     }
     this.#ending.add(socket);
-    this.#count('other', response.status);
+    this.#count(response.status);
 
     const last = this.#lastResponses.get(socket);
     const isResponding = last !== undefined && !last.writableFinished;

@@ -42,10 +42,7 @@ interface Asset {
 }
 
 /** Serves the files of the dashboard. Each is read at its first request, and stays in memory. */
-export function registerDashboard(
-  app: FastifyInstance,
-  count: (name: string, status: number) => void,
-): void {
+export function registerDashboard(app: FastifyInstance, count: (status: number) => void): void {
   const cache = new Map<string, Asset>();
   const loadAsset = (file: string): Asset =>
     getOrCreate(cache, file, () => {
@@ -63,7 +60,7 @@ export function registerDashboard(
       handler: async (request, reply) => {
         const { plain, zipped, etag } = loadAsset(file);
         const isUnchanged = request.headers['if-none-match'] === etag;
-        count('other', 200);
+        count(200);
         reply.headers({ ...HEADERS, 'content-type': type, etag, vary: 'accept-encoding' });
         if (isUnchanged) return reply.code(304).send();
         if (request.headers['accept-encoding']?.includes('gzip') !== true) return reply.send(plain);

@@ -24,7 +24,7 @@ export interface OperationsOptions {
 export function registerOperations(
   app: FastifyInstance,
   { health, metrics, version }: OperationsOptions,
-  count: (name: string, status: number) => void,
+  count: (status: number) => void,
 ): void {
   const serve = (
     url: string,
@@ -43,7 +43,7 @@ export function registerOperations(
   const addProbe = (url: string, failure: () => Promise<Problem | null>): void =>
     serve(url, 'anybody', async (reply) => {
       const response = await failure();
-      count('other', response?.status ?? 200);
+      count(response?.status ?? 200);
       if (response === null) reply.send({ status: 'ok' });
       else sendProblem(reply, response);
       return reply;
@@ -61,14 +61,14 @@ export function registerOperations(
     const page = await metrics();
     reply.header('content-type', page.contentType);
     const text = await page.scrape();
-    count('other', 200);
+    count(200);
     return text;
   });
 
   let document: object | null = null;
   serve('/v1/openapi.json', 'anybody', async () => {
     document ??= createOpenApi(version);
-    count('other', 200);
+    count(200);
     return document;
   });
 }

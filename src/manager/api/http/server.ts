@@ -72,7 +72,8 @@ export interface HttpServer {
 /** Serves the API: host check, authorizer, body budget, work queue, parser, validation, handler. */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, work, authorizer, bodies, replies, limits, logger, clock } = options;
-  const count = (name: string, status: number): void => replies.count(name, status);
+  // Counts a response outside of the table of routes, for the metrics.
+  const count = (status: number): void => replies.count('other', status);
   const connections = new Connections(count);
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
   const events = new EventStreams(handlers.watchEvents, replies, clock);

@@ -4,6 +4,7 @@
  * defines the messages, and `WorkerGateway` handles them.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { parseDocument } from '../../../model/util/json-numbers.js';
 import { VERSIONS } from '../../../model/versions.js';
 import type { ClusterRef } from '../../../protocol/cluster-timeline.js';
@@ -278,7 +279,7 @@ export class WorkerGateway {
   /** If the leader has changed, every connection must be notified again. */
   #refreshLeader(): void {
     const leader = this.#options.leader();
-    if (!isSameLeader(leader, this.#leader)) {
+    if (!isDeepStrictEqual(leader, this.#leader)) {
       this.#leader = leader;
       this.#invited.clear();
       for (const connection of this.#connections) this.#waiting.add(connection);
@@ -551,9 +552,6 @@ export class WorkerGateway {
     return problem('internal', `${name} failed with an unexpected error; see the manager's log`);
   }
 }
-
-const isSameLeader = (a: LeaderInfo, b: LeaderInfo): boolean =>
-  a.term === b.term && a.address === b.address && a.ready === b.ready;
 
 /** The worker acknowledges `ack` assignment updates in total. */
 function acknowledge(connection: Connection, ack: number): void {

@@ -46,12 +46,12 @@ export function auditHandlers({ replica }: HandlersOptions) {
       const { events, next } = readEventPage(
         replica,
         query,
-        caller ?? null,
+        caller,
         offset === null ? END : parsePosition(offset),
       );
 
       return {
-        events: events.map((event) => toEventView(replica.state, event, caller ?? null)),
+        events: events.map((event) => toEventView(replica.state, event, caller)),
         cursor: formatCursor(replica, next),
         revision: replica.state.revision,
       };

@@ -4,7 +4,7 @@
  * undefined for a token that sees the whole cluster.
  */
 import type { ClusterState } from '../../cluster/state/state.js';
-import { EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
+import { EVERYTHING, inScope } from '../../model/access/scope.js';
 import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import { summarizeQueues } from '../summaries/queues.js';
@@ -43,7 +43,7 @@ import {
   computeServiceAlerts,
   computeSpreadAlerts,
 } from './services.js';
-import type { AlertSources } from './sources.js';
+import type { AlertQuery, AlertSources } from './sources.js';
 import { computeBlockAlerts, computeStallAlerts } from './stalls.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';
@@ -52,14 +52,7 @@ import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows
 /** Notifications track up to this many nodes, services or queues with the same alert separately. */
 const MAX_TRACKED = 1000;
 
-export interface AlertOptions {
-  /** The queues that the reader may see. */
-  readonly scope: Scope;
-  /**
-   * How many nodes, services, queues or schedules with the same problem get an alert of their own.
-   * By default only a few do, so that a person can read the list.
-   */
-  readonly maxNamed?: number;
+export interface AlertOptions extends Pick<AlertQuery, 'scope' | 'maxNamed'> {
   /** The summary of the scope's queues, if the caller has already computed it. */
   readonly queues?: QueueSummary;
 }
@@ -99,6 +92,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
 
   const { scope, maxNamed, queues = summarizeQueues(replica, scope, maxNamed) } = options;
   const nowMs = replica.clusterMs();
+  const query = { state, nowMs, scope, maxNamed };
   const services = [...state.services.byId.values()]
     .filter(({ queue }) => inScope(scope, queue))
     .map((service) => {
@@ -116,31 +110,29 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeDivergenceAlerts(replica),
     ...computeSilentManagerAlerts(replica),
     ...(scope === EVERYTHING ? computeOperatorAlerts(sources, maxNamed) : []),
-    ...computeLostNodeAlerts(state, scope, maxNamed),
-    ...computeNodeCrashAlerts(state, scope, nowMs, maxNamed),
-    ...computeFirewallAlerts(state, scope, maxNamed),
-    ...computeNodeProblemAlerts(replica, scope, maxNamed),
-    ...listTrouble(state, scope, maxNamed),
-    ...computeBlockAlerts(replica, scope, maxNamed),
-    ...computeUndoAlerts(state, scope, maxNamed),
-    ...computeScheduleAlerts(state, scope, maxNamed),
+    ...computeLostNodeAlerts(query),
+    ...computeNodeCrashAlerts(query),
+    ...computeFirewallAlerts(query),
+    ...computeNodeProblemAlerts(replica, query),
+    ...listTrouble(query),
+    ...computeBlockAlerts(replica, query),
+    ...computeUndoAlerts(query),
+    ...computeScheduleAlerts(query),
     ...(isForPerson
-      ? computeWorkflowAlerts(state, replica.finished, scope, nowMs)
-      : computeWorkflowAlertsByQueue(state, replica.finished, scope, nowMs)),
+      ? computeWorkflowAlerts(replica.finished, query)
+      : computeWorkflowAlertsByQueue(replica.finished, query)),
     ...computeServiceAlerts(services, replica.dateMs(), maxNamed),
-    ...computeCrashLoopAlerts(state, services, nowMs, maxNamed),
+    ...computeCrashLoopAlerts(services, query),
     ...computeProxyAlerts(replica, scope),
-    ...computeMemoryAlerts(replica, scope, maxNamed),
-    ...computeSpreadAlerts(state, services, maxNamed),
-    ...computeVolumeBackupAlerts(replica, scope, maxNamed),
-    ...computeImageVolumeAlerts(state, scope, nowMs, maxNamed),
-    ...(hasReadyNode
-      ? computeUnschedulableAlerts(state, scope, maxNamed, nowMs)
-      : computeNoNodeAlerts(state, scope)),
+    ...computeMemoryAlerts(replica, query),
+    ...computeSpreadAlerts(services, query),
+    ...computeVolumeBackupAlerts(replica, query),
+    ...computeImageVolumeAlerts(query),
+    ...(hasReadyNode ? computeUnschedulableAlerts(query) : computeNoNodeAlerts(state, scope)),
     ...computeRestorePauseAlerts(state, nowMs),
-    ...computeStallAlerts(replica, scope, maxNamed),
-    ...computeFailingQueueAlerts(replica, scope, maxNamed),
-    ...computeQueueAlerts(replica, queues, scope, maxNamed),
+    ...computeStallAlerts(replica, query),
+    ...computeFailingQueueAlerts(replica, query),
+    ...computeQueueAlerts(replica, queues, query),
     ...computeFailureAlerts(recorder.readThroughput(state, scope, '1h', nowMs)),
   ].sort(compareAlerts);
 }

@@ -9,8 +9,8 @@ import {
   findStuckTasks,
 } from '../../cluster/queries/nodes/failing-nodes.js';
 import { describeWork, isDegraded } from '../../cluster/state/nodes/failure-rates.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { canSee, isWithin, type Scope, scopeOf, toScope } from '../../model/access/scope.js';
+import type { NodeEntry } from '../../cluster/state/state.js';
+import { canSee, isWithin, scopeOf, toScope } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { isCrashLooping } from '../../model/nodes/crashes.js';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.js';
@@ -21,6 +21,7 @@ import type { ClusterTime } from '../../model/time.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
 import type { Replica } from '../replica/replica.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_NAMED_NODES = 5;
 
@@ -36,11 +37,8 @@ const hasApplicationNetwork = ({ assigned }: NodeEntry): boolean =>
   [...assigned.values()].some(({ options, run }) => options.application && joinsNetwork(run));
 
 /** The problems that workers have declared to the leader. */
-export function computeNodeProblemAlerts(
-  { state, leadership }: Replica,
-  scope: Scope,
-  maxNamed = MAX_NAMED_NODES,
-): Alert[] {
+export function computeNodeProblemAlerts({ leadership }: Replica, query: AlertQuery): Alert[] {
+  const { state, scope, maxNamed = MAX_NAMED_NODES } = query;
   const silent: Alert[] = [];
   const leftovers: Alert[] = [];
   const unlimited: Alert[] = [];
@@ -88,12 +86,9 @@ function describeUnenforcedLimit(id: string): Alert {
 }
 
 /** A missing firewall matters only where an application has a network. */
-export function computeFirewallAlerts(
-  { nodes }: ClusterState,
-  scope: Scope,
-  maxNamed = MAX_NAMED_NODES,
-): Alert[] {
-  const withoutFirewall = [...nodes.values()].filter(
+export function computeFirewallAlerts(query: AlertQuery): Alert[] {
+  const { state, scope, maxNamed = MAX_NAMED_NODES } = query;
+  const withoutFirewall = [...state.nodes.values()].filter(
     ({ capabilities, queues }) =>
       capabilities?.firewall === false && isWithin(toScope(queues), scope),
   );
@@ -110,13 +105,10 @@ export function computeFirewallAlerts(
  * If more than `maxNamed` nodes are lost, they share one alert. A node that was drained before it
  * was switched off is lost too, but nothing is broken, so that node causes only a warning.
  */
-export function computeLostNodeAlerts(
-  { nodes }: ClusterState,
-  scope: Scope,
-  maxNamed = 1,
-): Alert[] {
-  const lost = [...nodes.values()]
-    .filter(({ state, queues }) => state === 'lost' && isWithin(toScope(queues), scope))
+export function computeLostNodeAlerts(query: AlertQuery): Alert[] {
+  const { state, scope, maxNamed = 1 } = query;
+  const lost = [...state.nodes.values()]
+    .filter((node) => node.state === 'lost' && isWithin(toScope(node.queues), scope))
     .sort((a, b) => (a.id < b.id ? -1 : 1));
   if (lost.length <= maxNamed)
     return lost.map((node) => {
@@ -138,13 +130,9 @@ export function computeLostNodeAlerts(
 }
 
 /** If more than `maxNamed` workers keep crashing, a further alert says how many there are. */
-export function computeNodeCrashAlerts(
-  { nodes }: ClusterState,
-  scope: Scope,
-  nowMs: ClusterTime,
-  maxNamed = MAX_NAMED_NODES,
-): Alert[] {
-  const crashing = [...nodes.values()]
+export function computeNodeCrashAlerts(query: AlertQuery): Alert[] {
+  const { state, scope, nowMs, maxNamed = MAX_NAMED_NODES } = query;
+  const crashing = [...state.nodes.values()]
     .filter((node) => isCrashLooping(node.crashes, nowMs) && isWithin(scopeOf(node), scope))
     .sort((a, b) => (a.id < b.id ? -1 : 1));
 
@@ -207,11 +195,8 @@ export function computeNodeDiskAlerts(
 }
 
 /** The broken nodes and stuck tasks that a caller with this scope may see. */
-export function listTrouble(
-  state: ClusterState,
-  scope: Scope,
-  maxNamed = MAX_NAMED_NODES,
-): Alert[] {
+export function listTrouble(query: AlertQuery): Alert[] {
+  const { state, scope, maxNamed = MAX_NAMED_NODES } = query;
   const nodes = findDegradedNodes(state).filter(({ queues }) => isWithin(toScope(queues), scope));
   const tasks = findStuckTasks(state).filter((task) => canSee(scope, task));
 

@@ -4,7 +4,6 @@
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
 import { findMostHeldGroup } from '../../cluster/queries/queues/groups.js';
-import type { ClusterState } from '../../cluster/state/state.js';
 import { inScope, type Scope } from '../../model/access/scope.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFull } from '../../model/queue.js';
@@ -19,6 +18,7 @@ import { findStarvation } from '../leadership/queues/starvation.js';
 import type { Replica } from '../replica/replica.js';
 import { listPauses } from '../summaries/pauses.js';
 import { describeRecentDeployment } from './recent-deployment.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_NAMED_QUEUES = 3;
 /** PERF: the search for the queue that holds the slots visits all running tasks. */
@@ -33,14 +33,12 @@ export const createQueueAlert = (
   createAlert(code, queue, text, queue === null ? 'queues' : `queues/${encodeURIComponent(queue)}`);
 
 /** The queues in which nearly all attempts fail. A few are named, and the rest counted. */
-export function computeFailingQueueAlerts(
-  replica: Replica,
-  scope: Scope,
-  maxNamed = MAX_NAMED_QUEUES,
-): DetailedAlert[] {
-  const { state, recorder } = replica;
+export function computeFailingQueueAlerts(replica: Replica, query: AlertQuery): DetailedAlert[] {
+  const { state, scope, maxNamed = MAX_NAMED_QUEUES } = query;
   const nowMs = replica.clusterMs();
-  const failing = recorder.listFailing(state, nowMs).filter(({ name }) => inScope(scope, name));
+  const failing = replica.recorder
+    .listFailing(state, nowMs)
+    .filter(({ name }) => inScope(scope, name));
   const alerts = failing.slice(0, maxNamed).map((queue): DetailedAlert => {
     const { name, since } = queue;
     const deployment = describeRecentDeployment(state, queue, nowMs, scope);
@@ -63,12 +61,9 @@ export function computeFailingQueueAlerts(
 }
 
 /** The queues with tasks whose undoing is outstanding. A few are named, and the rest counted. */
-export function computeUndoAlerts(
-  { finished }: ClusterState,
-  scope: Scope,
-  maxNamed = MAX_NAMED_QUEUES,
-): Alert[] {
-  const queues = [...finished.outstandingUndos].filter(([name]) => inScope(scope, name));
+export function computeUndoAlerts(query: AlertQuery): Alert[] {
+  const { state, scope, maxNamed = MAX_NAMED_QUEUES } = query;
+  const queues = [...state.finished.outstandingUndos].filter(([name]) => inScope(scope, name));
   queues.sort(([a], [b]) => (a < b ? -1 : 1));
   const alerts = queues.slice(0, maxNamed).map(([name, tasks]) => {
     const text = `In queue ${name}, ${pluralize(tasks, 'task has', 'tasks have')} ended without being undone, so a refund may be owed. Find out why with: quorate tasks --undo outstanding --queue ${name}`;
@@ -90,9 +85,9 @@ export function computeUndoAlerts(
 export function computeQueueAlerts(
   replica: Replica,
   summary: QueueSummary,
-  scope: Scope,
-  maxNamed = MAX_NAMED_QUEUES,
+  query: AlertQuery,
 ): Alert[] {
+  const { scope, maxNamed = MAX_NAMED_QUEUES } = query;
   const { listed } = summary;
   const late = listLateAlerts(replica, summary, scope, maxNamed);
   const full = listed.filter(isFull).slice(0, maxNamed).map(describeFull);

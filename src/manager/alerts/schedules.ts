@@ -1,17 +1,14 @@
-import type { ClusterState } from '../../cluster/state/state.js';
-import { canSee, type Scope } from '../../model/access/scope.js';
+import { canSee } from '../../model/access/scope.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import type { Schedule } from '../../model/schedule.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_NAMED_SCHEDULES = 3;
 
 /** The failing schedules: by name if they are few, and otherwise their number. */
-export function computeScheduleAlerts(
-  { schedules }: ClusterState,
-  scope: Scope,
-  maxNamed = MAX_NAMED_SCHEDULES,
-): Alert[] {
-  const failing = [...schedules.failing].filter(({ task }) => canSee(scope, task));
+export function computeScheduleAlerts(query: AlertQuery): Alert[] {
+  const { state, scope, maxNamed = MAX_NAMED_SCHEDULES } = query;
+  const failing = [...state.schedules.failing].filter(({ task }) => canSee(scope, task));
   if (failing.length > maxNamed) {
     const text = `${failing.length.toLocaleString('en')} schedules are failing.`;
     return [createAlert('scheduleFailing', null, text, 'schedules?failing=true')];

@@ -6,7 +6,7 @@ import {
 import { findEligibleNodes, observeAll } from '../../cluster/queries/services/services.js';
 import { getLabel } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
+import { inScope } from '../../model/access/scope.js';
 import {
   type Alert,
   type AlertCode,
@@ -19,10 +19,11 @@ import { queueOf } from '../../model/queue.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../model/service.js';
 import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-volumes.js';
 import { summarizeError } from '../../model/tasks/error-text.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
+import type { WallTime } from '../../model/time.js';
 import type { Replica } from '../replica/replica.js';
 import type { ServiceStatus } from '../summaries/services.js';
 import type { DiagnosedService } from './service-causes.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_NAMED_SERVICES = 5;
 const HOUR_MS = 3_600_000;
@@ -130,11 +131,8 @@ function findShortage({ id, state, counts, version, cause }: DiagnosedService): 
 }
 
 /** Warns of services with an instance that the kernel may soon kill for its memory. */
-export function computeMemoryAlerts(
-  { state, leadership }: Replica,
-  scope: Scope,
-  maxNamed = MAX_NAMED_SERVICES,
-): DetailedAlert[] {
+export function computeMemoryAlerts({ leadership }: Replica, query: AlertQuery): DetailedAlert[] {
+  const { state, scope, maxNamed = MAX_NAMED_SERVICES } = query;
   const byService = new Map<string, DetailedAlert>();
   for (const id of leadership?.taskUsage.listNearLimit() ?? []) {
     const task = state.tasks.get(taskId(id));
@@ -155,15 +153,14 @@ export function computeMemoryAlerts(
  * begin its wait again at every crash, and would never fire.
  */
 export function computeCrashLoopAlerts(
-  { services }: ClusterState,
   statuses: readonly ServiceStatus[],
-  nowMs: ClusterTime,
-  maxNamed = MAX_NAMED_SERVICES,
+  query: AlertQuery,
 ): Alert[] {
+  const { state, nowMs, maxNamed = MAX_NAMED_SERVICES } = query;
   return statuses
     .filter(isLeftAlone)
     .flatMap(({ id }) => {
-      const service = services.byId.get(id);
+      const service = state.services.byId.get(id);
       const last = service && findCrashLoop(service, asRunning(service).version, nowMs);
       if (!last) return [];
 
@@ -186,12 +183,8 @@ function isLeftAlone({ state, held, counts }: ServiceStatus): boolean {
  * The services whose image declares a VOLUME that no volume keeps. That path may hold only a cache,
  * so the alert ends an hour after the version was created.
  */
-export function computeImageVolumeAlerts(
-  state: ClusterState,
-  scope: Scope,
-  nowMs: number,
-  maxNamed = MAX_NAMED_SERVICES,
-): Alert[] {
+export function computeImageVolumeAlerts(query: AlertQuery): Alert[] {
+  const { state, scope, nowMs, maxNamed = MAX_NAMED_SERVICES } = query;
   return [...state.services.byId.values()]
     .filter(({ queue, replicas }) => inScope(scope, queue) && replicas !== 0)
     .sort((a, b) => (a.id < b.id ? -1 : 1))
@@ -211,10 +204,10 @@ export function computeImageVolumeAlerts(
  * than another zone that has a matching node. PERF: O(nodes) for each service with `spreadBy`.
  */
 export function computeSpreadAlerts(
-  state: ClusterState,
   summaries: readonly ServiceStatus[],
-  maxNamed = MAX_NAMED_SERVICES,
+  query: AlertQuery,
 ): Alert[] {
+  const { state, maxNamed = MAX_NAMED_SERVICES } = query;
   return summaries
     .filter(({ state: phase, counts }) => phase === 'ready' && counts.total === counts.desired)
     .sort((a, b) => (a.id < b.id ? -1 : 1))

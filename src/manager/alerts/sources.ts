@@ -1,4 +1,7 @@
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { Scope } from '../../model/access/scope.js';
 import type { Alert } from '../../model/alert.js';
+import type { ClusterTime } from '../../model/time.js';
 import type { BackupSchedule } from '../backups/schedule.js';
 import type { StoreBackups } from '../backups/store-backups.js';
 import type { Replica } from '../replica/replica.js';
@@ -14,4 +17,17 @@ export interface AlertSources {
   readonly storeBackups?: StoreBackups;
   /** Missing if there was no such alert when this manager started. */
   readonly lastWriteAlert?: () => Alert | null;
+}
+
+/** One reader's look at the state. */
+export interface AlertQuery {
+  readonly state: ClusterState;
+  readonly nowMs: ClusterTime;
+  /** The queues that the reader may see. */
+  readonly scope: Scope;
+  /**
+   * How many nodes, services, queues or schedules with the same problem get an alert of their own.
+   * By default only a few do, so that a person can read the list.
+   */
+  readonly maxNamed?: number | undefined;
 }

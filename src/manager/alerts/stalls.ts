@@ -8,6 +8,7 @@ import type { ClusterTime } from '../../model/time.js';
 import { type Stall, usesRoom } from '../leadership/queues/stalls.js';
 import type { Replica } from '../replica/replica.js';
 import { createQueueAlert } from './queues.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_NAMED = 3;
 /** The facts of an alert are stored with each channel, so they must stay small. */
@@ -18,12 +19,9 @@ const MAX_BLOCK_MS = 30 * 60_000;
 const BLOCK_MARGIN_MS = 5000;
 
 /** The queues whose tasks wait for attempts that hang. Only the leader knows these queues. */
-export function computeStallAlerts(
-  replica: Replica,
-  scope: Scope,
-  maxNamed = MAX_NAMED,
-): DetailedAlert[] {
-  const { state, leadership } = replica;
+export function computeStallAlerts(replica: Replica, query: AlertQuery): DetailedAlert[] {
+  const { state, scope, maxNamed = MAX_NAMED } = query;
+  const { leadership } = replica;
   if (leadership === null) return [];
 
   const nowMs = replica.clusterMs();
@@ -69,11 +67,8 @@ const getBlockLimitMs = ({ options }: Task): number =>
  * as an embedded agent in `execSync`. That worker may never have reported the start of its tasks, so
  * they are not marked as stuck, and no queue stalls as long as other nodes take the new tasks.
  */
-export function computeBlockAlerts(
-  { state, leadership }: Replica,
-  scope: Scope,
-  maxNamed = MAX_NAMED,
-): DetailedAlert[] {
+export function computeBlockAlerts({ leadership }: Replica, query: AlertQuery): DetailedAlert[] {
+  const { state, scope, maxNamed = MAX_NAMED } = query;
   const alerts = [...state.nodes.values()].flatMap(({ id, session, assigned }) => {
     const blockedMs = leadership?.busy.busyMs(id, session, leadership.host.clock.nowMs()) ?? 0;
     if (blockedMs === 0) return [];

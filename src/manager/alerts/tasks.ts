@@ -17,6 +17,7 @@ import { must } from '../../model/util/invariant.js';
 import type { Throughput } from '../../protocol/schemas/overview.js';
 import { explain } from '../../scheduler/explain/explain.js';
 import { ServiceRoom } from './service-capacity.js';
+import type { AlertQuery } from './sources.js';
 
 /** PERF: each kind of task is compared with every node, so a large cluster looks at fewer kinds. */
 const MAX_COMPARISONS = 100_000;
@@ -30,12 +31,8 @@ const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows'
  * The jobs that would not fit on any node even if that node were empty, and the jobs that need a
  * volume or room which services hold. The most numerous kinds of job come first.
  */
-export function computeUnschedulableAlerts(
-  state: ClusterState,
-  scope: Scope,
-  maxNamed = MAX_NAMED_CLASSES,
-  nowMs = state.nowMs,
-): DetailedAlert[] {
+export function computeUnschedulableAlerts(query: AlertQuery): DetailedAlert[] {
+  const { state, scope, nowMs, maxNamed = MAX_NAMED_CLASSES } = query;
   const stuck = listUnschedulable(state, scope, nowMs);
   const alerts = stuck
     .slice(0, maxNamed)

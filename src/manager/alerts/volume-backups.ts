@@ -17,14 +17,12 @@ import { must } from '../../model/util/invariant.js';
 import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import type { Replica } from '../replica/replica.js';
 import { summarizeVolumeBackups } from '../summaries/backups.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_ALERTS = 5;
 
-export function computeVolumeBackupAlerts(
-  replica: Replica,
-  scope: Scope,
-  maxNamed = MAX_ALERTS,
-): Alert[] {
+export function computeVolumeBackupAlerts(replica: Replica, query: AlertQuery): Alert[] {
+  const { scope, maxNamed = MAX_ALERTS } = query;
   const statuses = [...summarizeVolumeBackups(replica.state, replica.clusterMs())]
     .filter(([name]) => inScope(scope, name))
     .sort(([a], [b]) => (a < b ? -1 : 1));

@@ -1,14 +1,14 @@
-import type { ClusterState } from '../../cluster/state/state.js';
 import { type RecordLookup, readPack } from '../../cluster/state/tasks/finished.js';
 import {
   getSlot,
   type PackSummary,
   type SlotGroup,
 } from '../../cluster/state/tasks/pack-header.js';
-import { canSee, EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
+import { canSee, EVERYTHING, inScope } from '../../model/access/scope.js';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
+import type { AlertQuery } from './sources.js';
 
 const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;
@@ -25,19 +25,14 @@ interface FailedWorkflow {
  * The workflows and arrays that failed in the last hour, newest first. A workflow that is retried
  * or deleted is no longer stored as failed, so its alert ends at once.
  */
-export function computeWorkflowAlerts(
-  state: ClusterState,
-  lookup: RecordLookup,
-  scope: Scope,
-  nowMs: ClusterTime,
-): Alert[] {
+export function computeWorkflowAlerts(lookup: RecordLookup, query: AlertQuery): Alert[] {
   const alerts: Alert[] = [];
-  for (const workflow of findFailed(state, lookup, scope, nowMs - HOUR_MS)) {
+  for (const workflow of findFailed(lookup, query)) {
     if (alerts.length === MAX_NAMED_WORKFLOWS) {
       const text = 'More workflows failed in the last hour.';
       return [...alerts, createAlert('workflowFailed', null, text, 'workflows?state=failed')];
     }
-    alerts.push(describeFailure(workflow, nowMs));
+    alerts.push(describeFailure(workflow, query.nowMs));
   }
   return alerts;
 }
@@ -47,17 +42,15 @@ export function computeWorkflowAlerts(
  * workflows fail all day must not hide the one failure in another queue.
  */
 export function computeWorkflowAlertsByQueue(
-  state: ClusterState,
   lookup: RecordLookup,
-  scope: Scope,
-  nowMs: ClusterTime,
+  query: AlertQuery,
 ): DetailedAlert[] {
   const alerts = new Map<string, DetailedAlert>();
   const hasAlert = (queue: string): boolean => alerts.has(queue);
 
-  for (const workflow of findFailed(state, lookup, scope, nowMs - HOUR_MS, hasAlert)) {
+  for (const workflow of findFailed(lookup, query, hasAlert)) {
     const { queue } = workflow;
-    alerts.set(queue, { ...describeFailure(workflow, nowMs), facts: { queue } });
+    alerts.set(queue, { ...describeFailure(workflow, query.nowMs), facts: { queue } });
   }
   return [...alerts.values()];
 }
@@ -68,7 +61,7 @@ function describeFailure({ id, failedAt }: FailedWorkflow, nowMs: ClusterTime): 
 }
 
 /**
- * Yields the workflows that have failed since `sinceMs`, newest first. It leaves out members of a
+ * Yields the workflows that have failed in the last hour, newest first. It leaves out members of a
  * workflow and children of a handler, because the parent may tolerate failures.
  *
  * Finished tasks are stored in packs. `finished.heads` has a summary of each pack in memory, whose
@@ -76,12 +69,11 @@ function describeFailure({ id, failedAt }: FailedWorkflow, nowMs: ClusterTime): 
  * The header of a pack has a slot with the main facts of each task.
  */
 function* findFailed(
-  { finished }: ClusterState,
   lookup: RecordLookup,
-  scope: Scope,
-  sinceMs: ClusterTime,
+  { state: { finished }, scope, nowMs }: AlertQuery,
   skipsQueue: (queue: string) => boolean = () => false,
 ): Generator<FailedWorkflow> {
+  const sinceMs = nowMs - HOUR_MS;
   const isFailedWorkflow = ({ kind, state, queue }: SlotGroup): boolean =>
     kind === 'workflow' && state === 'failed' && inScope(scope, queue) && !skipsQueue(queue);
 

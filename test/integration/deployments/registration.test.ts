@@ -13,6 +13,7 @@ import { must } from '../../../src/model/util/invariant.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { DATA, runs, Shop, UPDATE } from '../../support/deployments/shop.js';
 import t from '../../support/exact-tap.js';
+import { toAlertQuery } from '../../support/manager/alert-query.js';
 import { callerOf } from '../../support/services/service-cluster.js';
 
 const SHORT = { ...UPDATE, healthyDeadline: 2000, progressDeadline: 6000 };
@@ -269,7 +270,10 @@ async function deployWorker(shop: Shop, program: string, update = {}): Promise<v
 t.test('queueFailing names the deployment that came before the failures', async (t) => {
   const shop = await openWithWorker();
   const getText = (scope?: string[]) =>
-    computeFailingQueueAlerts(shop.cluster.sim.leader.replica, toScope(scope))[0]?.text;
+    computeFailingQueueAlerts(
+      shop.cluster.sim.leader.replica,
+      toAlertQuery(shop.cluster.sim.leader.replica.state, toScope(scope)),
+    )[0]?.text;
   await deployWorker(shop, 'v2');
   await failQueue(shop);
 

@@ -26,7 +26,8 @@ function startCluster(): Cluster {
   return cluster;
 }
 
-const listAlerts = ({ state, at }: Cluster) => computeNodeCrashAlerts(state, EVERYTHING, at);
+const listAlerts = ({ state, at }: Cluster) =>
+  computeNodeCrashAlerts({ state, scope: EVERYTHING, nowMs: at });
 
 t.test('a crash is counted once, and its lost attempts say so', async (t) => {
   const cluster = startCluster();
@@ -96,8 +97,10 @@ t.test('the alerts name a few nodes, and only those that the token may see', asy
   cluster.node('b').queues = ['mail'];
   cluster.node('b').draining = true;
 
-  t.match(computeNodeCrashAlerts(state, ['mail'], at), [{ subject: 'b', level: 'warn' }]);
-  t.match(computeNodeCrashAlerts(state, EVERYTHING, at, 1), [
+  t.match(computeNodeCrashAlerts({ state, scope: ['mail'], nowMs: at }), [
+    { subject: 'b', level: 'warn' },
+  ]);
+  t.match(computeNodeCrashAlerts({ state, scope: EVERYTHING, nowMs: at, maxNamed: 1 }), [
     { subject: 'a' },
     { subject: null, text: 'The workers of 3 nodes keep crashing.' },
   ]);

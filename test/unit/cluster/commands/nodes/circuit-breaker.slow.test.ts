@@ -42,6 +42,7 @@ import {
 } from '../../../../support/cluster/fleet.js';
 import { register } from '../../../../support/cluster/replicas.js';
 import t from '../../../../support/exact-tap.js';
+import { toAlertQuery } from '../../../../support/manager/alert-query.js';
 import { packageRoot } from '../../../../support/package-root.js';
 import { loadBuild } from '../../../../support/scheduler/cluster.js';
 import { drawSituation, playSituation } from '../../../../support/scheduler/situations.js';
@@ -162,7 +163,7 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   const fleet = new Fleet(4);
   fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority === 0);
   fleet.submit(200).run().restart();
-  t.match(listTrouble(fleet.state, EVERYTHING), [
+  t.match(listTrouble(toAlertQuery(fleet.state, EVERYTHING)), [
     { text: /^Node n0 is degraded for handler work:/ },
   ]);
 
@@ -179,7 +180,7 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   // After the repair, a trial succeeds and the node fills up again.
   fleet.fate = () => 'ok';
   t.same(fleet.run(270_000).loads(), [10, 10, 10, 10]);
-  t.same(listTrouble(fleet.state, EVERYTHING), []);
+  t.same(listTrouble(toAlertQuery(fleet.state, EVERYTHING)), []);
   t.equal(fleet.run().state.counts.succeeded, 200 + 40 + 1500);
 });
 
@@ -224,7 +225,7 @@ t.test('a repaired node recovers although the other nodes have room', async (t) 
 
     fleet.fate = () => 'ok';
     for (let i = 0; i < 15; i++) fleet.submit(1, { resources }).run();
-    t.same(listTrouble(fleet.state, EVERYTHING), []);
+    t.same(listTrouble(toAlertQuery(fleet.state, EVERYTHING)), []);
   }
 });
 
@@ -406,7 +407,11 @@ t.test('two broken nodes of four fail no task for good', async (t) => {
 
   fleet.at += 864_000_000;
   fleet.apply();
-  t.strictSame(listTrouble(fleet.state, EVERYTHING), [], 'the verdicts end once no task waits');
+  t.strictSame(
+    listTrouble(toAlertQuery(fleet.state, EVERYTHING)),
+    [],
+    'the verdicts end once no task waits',
+  );
 });
 
 t.test('a broken node fails no task for good, however many handlers there are', async (t) => {

@@ -21,6 +21,7 @@ import {
   submit,
 } from '../../../../support/cluster/replicas.js';
 import t from '../../../../support/exact-tap.js';
+import { toAlertQuery } from '../../../../support/manager/alert-query.js';
 
 const NO_BACKOFF = { backoff: { delay: 0 } };
 const loseNode = (cluster: Cluster) =>
@@ -137,7 +138,9 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
 
     cluster.one(submit('copy', { unique }), 'uniqueConflict');
     t.same(cluster.place(), {});
-    t.match(listTrouble(cluster.state, EVERYTHING), [{ text: /^Task a is stuck on node n/ }]);
+    t.match(listTrouble(toAlertQuery(cluster.state, EVERYTHING)), [
+      { text: /^Task a is stuck on node n/ },
+    ]);
 
     end(cluster);
     t.match(cluster.task('a').status, {
@@ -145,7 +148,7 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
       result: { output: 'so far', error },
     });
     t.equal(cluster.node('n').used.slots, 0);
-    t.same(listTrouble(cluster.state, EVERYTHING), []);
+    t.same(listTrouble(toAlertQuery(cluster.state, EVERYTHING)), []);
     cluster.submit('copy', { unique });
   }
 });

@@ -24,6 +24,7 @@ import {
   START,
 } from '../../../../support/cluster/fleet.js';
 import t from '../../../../support/exact-tap.js';
+import { toAlertQuery } from '../../../../support/manager/alert-query.js';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
@@ -121,16 +122,16 @@ t.test('an alert and the explanation name the node, while tasks wait', async (t)
     const fleet = withBadInputs(20, { group });
     const { state } = fleet;
 
-    t.match(listTrouble(state, EVERYTHING), [
+    t.match(listTrouble(toAlertQuery(state, EVERYTHING)), [
       { code: 'nodeFailing', subject: 'n0', text: /handler work/ },
     ]);
-    t.same(listTrouble(state, ['other']), []);
+    t.same(listTrouble(toAlertQuery(state, ['other'])), []);
     t.match(explain(state, state.tasks.get(taskId('t20')) as Task), {
       pendingReason: 'nodeSlowed',
       summary: /Node n0 has room, but fails most such tasks/,
     });
 
-    t.same(listTrouble(fleet.run(HOUR).state, EVERYTHING), []);
+    t.same(listTrouble(toAlertQuery(fleet.run(HOUR).state, EVERYTHING)), []);
   }
 });
 

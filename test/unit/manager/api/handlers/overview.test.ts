@@ -12,6 +12,7 @@ import { EVERYTHING } from '../../../../../src/model/access/scope.js';
 import { ALERT_KINDS } from '../../../../../src/model/alert-kinds.js';
 import { bare, register, submit } from '../../../../support/cluster/replicas.js';
 import t from '../../../../support/exact-tap.js';
+import { toAlertQuery } from '../../../../support/manager/alert-query.js';
 import { plan } from '../../../../support/scheduler/plan.js';
 import { ServiceCluster } from '../../../../support/services/service-cluster.js';
 
@@ -158,19 +159,23 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
     about: 'tasks/large',
     text: /^Task large cannot run on any node. No node is large enough: add a node with at least 2 slots/,
   };
-  t.match(computeUnschedulableAlerts(state, EVERYTHING), [gone, large]);
+  t.match(computeUnschedulableAlerts(toAlertQuery(state, EVERYTHING)), [gone, large]);
 
   // Of five kinds of such tasks, three get an alert of their own.
   applyAt(
     nowMs,
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
   );
-  t.match(computeUnschedulableAlerts(state, EVERYTHING).slice(3), [
+  t.match(computeUnschedulableAlerts(toAlertQuery(state, EVERYTHING)).slice(3), [
     { subject: null, text: 'Tasks of 2 more kinds cannot run on any node.' },
   ]);
 
   applyAt(nowMs, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
-  t.match(computeUnschedulableAlerts(state, EVERYTHING), [large], 'paused tasks are not stuck');
+  t.match(
+    computeUnschedulableAlerts(toAlertQuery(state, EVERYTHING)),
+    [large],
+    'paused tasks are not stuck',
+  );
 });
 
 t.test('a registry of nodes that is nearly full raises an alert', async (t) => {

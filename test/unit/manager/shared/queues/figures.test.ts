@@ -324,7 +324,11 @@ t.test(
 
     const { state, finished } = sim.leader.replica;
     const after = (ms: number) =>
-      computeWorkflowAlerts(state, finished, EVERYTHING, sim.leader.replica.clusterMs() + ms);
+      computeWorkflowAlerts(finished, {
+        state,
+        scope: EVERYTHING,
+        nowMs: sim.leader.replica.clusterMs() + ms,
+      });
     t.equal(after(59 * 60_000)[0]?.text, 'Workflow last failed 59 min ago.');
     t.same(after(60 * 60_000), []);
   },

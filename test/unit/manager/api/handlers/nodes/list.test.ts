@@ -13,6 +13,7 @@ import { NODE_ORDERS } from '../../../../../../src/model/nodes/sort-order.js';
 import { createTestCluster } from '../../../../../../src/testing/index.js';
 import { Cluster } from '../../../../../support/cluster/replicas.js';
 import t from '../../../../../support/exact-tap.js';
+import { toAlertQuery } from '../../../../../support/manager/alert-query.js';
 
 t.test('a broken node has its failures and an alert, though no task has failed', async (t) => {
   const cluster = await createTestCluster();
@@ -196,11 +197,11 @@ t.test('a token that is limited to queues gets no alert about others', async (t)
 
   const listAlertLinks = (scope?: string[]) =>
     [
-      ...listTrouble(cluster.state, toScope(scope)),
-      ...computeScheduleAlerts(cluster.state, toScope(scope)),
+      ...listTrouble(toAlertQuery(cluster.state, toScope(scope))),
+      ...computeScheduleAlerts(toAlertQuery(cluster.state, toScope(scope))),
     ].map(({ about }) => about);
   t.same(listAlertLinks(), ['nodes/n', 'tasks/a', 'schedules/s']);
   t.same(listAlertLinks(['mail']), ['tasks/a']);
   t.same(listAlertLinks(['images']), ['schedules/s']);
-  t.same(listTrouble(cluster.state, ['images']), []);
+  t.same(listTrouble(toAlertQuery(cluster.state, ['images'])), []);
 });

@@ -1,5 +1,6 @@
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
+import { matchesTarget } from '../../../raft/membership.js';
 import {
   type AddressBook,
   encodeAddressBook,
@@ -43,7 +44,7 @@ export function reconcile(
   // A new cluster accepts no writes until it has `minVoters` voters. Then that limit is cleared.
   const minVoters = configuration.voters.length >= book.minVoters ? 0 : book.minVoters;
   const target = toTarget({ ...book, minVoters, managers }, voters);
-  return isCurrent(configuration, target) ? null : target;
+  return matchesTarget(configuration, target) ? null : target;
 }
 
 /** The current voters, each swapped for its replacement if that is reachable. */
@@ -114,19 +115,3 @@ export function toTarget(book: AddressBook, voters: readonly ServerId[]): Target
     .map(({ id }) => id);
   return { voters, learners, book: encodeAddressBook(book) };
 }
-
-function isCurrent(
-  { voters, learners, next, book }: Configuration,
-  target: TargetMembership,
-): boolean {
-  // During a change, compare with the goal of that change.
-  const current = next ?? { voters, learners };
-  return (
-    sameSet(current.voters, target.voters) &&
-    sameSet(current.learners, target.learners) &&
-    book === target.book
-  );
-}
-
-const sameSet = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
-  a.length === b.length && a.every((server) => b.includes(server));

@@ -61,14 +61,16 @@ function canRunInstances({ state, capabilities }: NodeView): boolean {
 
 export class RunningAgent<Worker extends AgentWorker> {
   readonly #failure = defer<Error>();
+  readonly #serving = defer<ManagerInfo>();
+  readonly #locked = defer();
   /** Resolves after a fatal error of the manager, when the agent has closed itself. */
   readonly failed = this.#failure.promise;
   /** Resolves when the manager accepts the agent's token. Rejects if the agent ends before. */
-  readonly serving: Promise<ManagerInfo>;
+  readonly serving = this.#serving.promise;
   /**
    * Resolves when this agent holds the lock and so runs the manager: at its start, or by takeover.
    */
-  readonly locked: Promise<void>;
+  readonly locked = this.#locked.promise;
   /** Resolves when the thread has ended. */
   readonly exited: Promise<unknown>;
   readonly #setup: AgentSetup<Worker>;
@@ -94,8 +96,6 @@ export class RunningAgent<Worker extends AgentWorker> {
       checkVolumesOption(dataDir, setup.volumes);
 
     this.#setup = setup;
-    const { promise: locked, resolve: onLocked } = defer();
-    this.locked = locked;
 
     const { embedded = null } = setup;
     const thread = startManagerThread({
@@ -113,19 +113,11 @@ export class RunningAgent<Worker extends AgentWorker> {
     this.#thread = thread.on('error', (error) => this.#fail(error));
     this.exited = new Promise((resolve) => thread.once('exit', resolve));
 
-    this.serving = new Promise((resolve, reject) => {
-      thread.on('message', (message: ManagerMessage) =>
-        this.#onMessage(message, onLocked, resolve),
-      );
-      void this.exited.then(() => reject(this.#whyEnded));
-    });
+    thread.on('message', (message: ManagerMessage) => this.#onMessage(message));
+    void this.exited.then(() => this.#serving.reject(this.#whyEnded));
   }
 
-  #onMessage(
-    message: ManagerMessage,
-    onLocked: () => void,
-    onServing: (info: ManagerInfo) => void,
-  ): void {
+  #onMessage(message: ManagerMessage): void {
     switch (message.type) {
       case 'log':
         this.#setup.logger.log(...message.record);
@@ -138,12 +130,12 @@ export class RunningAgent<Worker extends AgentWorker> {
         return;
       case 'locked':
         this.#isLocked = true;
-        onLocked();
+        this.#locked.resolve();
         return;
       case 'ready':
         this.#nodeNumber = message.nodeNumber;
         this.#setToken(message.info.token);
-        onServing(message.info);
+        this.#serving.resolve(message.info);
         return;
       case 'failed':
         this.#fail(Object.assign(message.error, { code: message.code }));

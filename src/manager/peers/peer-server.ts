@@ -10,7 +10,9 @@
  *
  * This manager sends its own messages over the connections that it dials (peer-link.ts).
  */
-import { createServer, type Server, type Socket } from 'node:net';
+
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
 import { decodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
@@ -114,26 +116,18 @@ export class PeerServer {
   }
 
   /** Rejects with the socket's error (EADDRINUSE, EACCES, ...). */
-  listen(endpoint: Endpoint): Promise<Endpoint> {
-    return new Promise((resolve, reject) => {
-      this.#server.once('error', reject);
-      this.#server.listen({ host: endpoint.host, port: endpoint.port, backlog: 128 }, () => {
-        this.#server.off('error', reject);
-        this.#server.on('error', (error) =>
-          this.#context.log.log(
-            'accept',
-            'error',
-            `the peer port could not accept a connection: ${error.message}`,
-          ),
-        );
-        const address = this.#server.address();
-        resolve(
-          typeof address === 'object' && address !== null
-            ? { host: address.address, port: address.port }
-            : endpoint,
-        );
-      });
-    });
+  async listen({ host, port }: Endpoint): Promise<Endpoint> {
+    await once(this.#server.listen({ host, port, backlog: 128 }), 'listening');
+    this.#server.on('error', ({ message }) =>
+      this.#context.log.log(
+        'accept',
+        'error',
+        `the peer port could not accept a connection: ${message}`,
+      ),
+    );
+
+    const bound = this.#server.address() as AddressInfo | null;
+    return bound === null ? { host, port } : { host: bound.address, port: bound.port };
   }
 
   /** Stops accepting connections. The owner of `context.connections` closes the open ones. */

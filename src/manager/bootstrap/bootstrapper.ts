@@ -74,12 +74,20 @@ export interface BootstrapperOptions {
   readonly version: string;
 }
 
-export const JOIN_KEY_LENGTH = 24;
+const JOIN_KEY_LENGTH = 24;
 export const CLUSTER_ID_LENGTH = 20;
 const RETRY_MS = 300;
 const CLIENT_RETRY_AFTER_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;
 const JOIN_TIMEOUT_MS = 12_000;
+
+/** The intent of a disk that has not chosen a cluster yet. */
+export const createEmptyIntent = (random: Random): BootstrapIntent => ({
+  key: randomString(random, JOIN_KEY_LENGTH),
+  newClusterId: null,
+  joinTarget: null,
+  bootstrapper: null,
+});
 
 /** Bootstraps or joins a cluster for an empty disk. Waits for the other managers to start. */
 export class Bootstrapper {
@@ -94,12 +102,7 @@ export class Bootstrapper {
     const { intent, random, save } = options;
     this.#options = options;
     this.#log = new LimitedLog(options.logger, options.clock);
-    this.#intent = intent ?? {
-      key: randomString(random, JOIN_KEY_LENGTH),
-      newClusterId: null,
-      joinTarget: null,
-      bootstrapper: null,
-    };
+    this.#intent = intent ?? createEmptyIntent(random);
     if (intent === null) save(this.#intent);
   }
 

@@ -5,9 +5,9 @@ import { OLDEST_VERSION } from '../../model/versions.js';
 import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
 import { type Clock, sleep } from '../../shared/clock.js';
-import { type Random, randomString } from '../../shared/random.js';
+import type { Random } from '../../shared/random.js';
 import { NO_INPUT } from '../shared/calls.js';
-import { type BootstrapIntent, JOIN_KEY_LENGTH } from './bootstrapper.js';
+import { type BootstrapIntent, createEmptyIntent } from './bootstrapper.js';
 
 const CALL_OPTIONS = { timeoutMs: 5000 };
 /** Long enough for an election. */
@@ -49,12 +49,8 @@ export async function createJoinIntent(
   // Store the addresses of all managers, because this one may be down when the new one starts.
   const all = await transport.call(address, 'listManagers', NO_INPUT, CALL_OPTIONS);
   const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
-  return {
-    key: randomString(random, JOIN_KEY_LENGTH),
-    newClusterId: null,
-    joinTarget: { clusterId, addresses: [...new Set([address, ...others])] },
-    bootstrapper: null,
-  };
+  const addresses = [...new Set([address, ...others])];
+  return { ...createEmptyIntent(random), joinTarget: { clusterId, addresses } };
 }
 
 /** Fails early if the token does not allow joining. Cannot check without a leader. */

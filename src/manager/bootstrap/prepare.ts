@@ -21,16 +21,14 @@ import { StorageError } from '../../../storage/storage.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 import { type Random, randomString, systemRandom } from '../../shared/random.js';
 import { ConfigError } from '../shared/config.js';
-import { type BootstrapIntent, CLUSTER_ID_LENGTH, JOIN_KEY_LENGTH } from './bootstrapper.js';
+import { type BootstrapIntent, CLUSTER_ID_LENGTH, createEmptyIntent } from './bootstrapper.js';
 import { requireOwner, requireOwnerOfEmpty } from './directory-owner.js';
 import { readIntent, writeIntent } from './enter-cluster.js';
 
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({
-  key: randomString(random, JOIN_KEY_LENGTH),
+  ...createEmptyIntent(random),
   newClusterId: randomString(random, CLUSTER_ID_LENGTH),
-  joinTarget: null,
-  bootstrapper: null,
 });
 
 /** Writes the intent to an empty directory. On ConfigError or StorageError nothing is changed. */

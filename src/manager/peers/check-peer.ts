@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { compareTimelines, formatTimeline } from '../../protocol/cluster-timeline.js';
-import { NO_TIMELINE, parseAddressBook, wasRemoved } from '../membership/address-book.js';
+import { parseAddressBook, wasRemoved } from '../membership/address-book.js';
 import type { Members } from '../membership/known-managers.js';
 import type { Handshake, RejectionCode } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
@@ -59,8 +59,7 @@ function checkTimeline(
 ): Rejection | null {
   const { self, members } = context;
   const { timeline } = members.book;
-  const peerTimeline =
-    book.text === '' ? NO_TIMELINE : parseAddressBook({ book: book.text }).timeline;
+  const peerTimeline = parseAddressBook({ book: book.text }).timeline;
   const areBothKnown = timeline.number > 0 && peerTimeline.number > 0;
   if (!areBothKnown) return null;
 

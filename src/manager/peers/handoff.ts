@@ -7,7 +7,7 @@ import type { Session } from '../../model/ids.js';
 import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { ClusterFlags } from '../shared/cluster-flags.js';
 import type { DiskSpace } from '../shared/disk-space.js';
-import { decodeJson, encodeJson } from './handshake.js';
+import { decodeJson, encodeJson, isCount } from './handshake.js';
 import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './transport.js';
 
 export const encodeWorkerHeartbeats = (heartbeats: readonly WorkerHeartbeat[]): Uint8Array =>
@@ -18,9 +18,6 @@ export function decodeWorkerHeartbeats(payload: Uint8Array): WorkerHeartbeat[] {
   const heartbeats = decodeJson(payload)?.heartbeats;
   return Array.isArray(heartbeats) ? heartbeats.flatMap((raw) => parseHeartbeat(raw) ?? []) : [];
 }
-
-const isCount = (value: unknown): value is number =>
-  Number.isSafeInteger(value) && (value as number) >= 0;
 
 /** Returns null if the bytes are invalid. */
 export function decodeHandoff(payload: Uint8Array): HandoffState | null {

@@ -101,8 +101,9 @@ const asServer = (value: unknown): ServerId | null =>
     : null;
 const asName = (value: unknown): string | null =>
   typeof value === 'string' && isId(value) ? value : null;
-const asCount = (value: unknown): number | null =>
-  typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : null;
+export const isCount = (value: unknown): value is number =>
+  Number.isSafeInteger(value) && (value as number) >= 0;
+const asCount = (value: unknown): number | null => (isCount(value) ? value : null);
 const asShortString = (value: unknown): string | null =>
   typeof value === 'string' && value.length <= MAX_SHORT_LENGTH ? value : null;
 /** Makes a peer's text safe for the log. */

@@ -18,7 +18,7 @@ import type { SnapshotReader } from '../../../storage/storage.js';
 import type { PeerConnection } from './connection.js';
 import { dial } from './dial.js';
 import type { FrameType } from './frames.js';
-import { decodeJson, encodeJson } from './handshake.js';
+import { decodeJson, encodeJson, isCount } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 
 /** Chunks are numbered from 0. A stream that does not resume continues with this chunk. */
@@ -196,6 +196,5 @@ class SnapshotSender {
 
 function parseResumeIndex(payload: Uint8Array): number {
   const next = decodeJson(payload)?.next;
-  const isValid = typeof next === 'number' && Number.isSafeInteger(next) && next >= SECOND_CHUNK;
-  return isValid ? next : SECOND_CHUNK;
+  return isCount(next) && next >= SECOND_CHUNK ? next : SECOND_CHUNK;
 }

@@ -2,24 +2,20 @@
 import { readJoinToken } from '../manager/bootstrap/enter-cluster.js';
 import type { RunningManager } from '../manager/manager.js';
 import { openManager } from '../manager/open.js';
-import type { ManagerOptions } from '../manager/options.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { markServing, writeAccess } from './files.js';
 import { inheritVolumes, type Joiners } from './inherit-volumes.js';
-import type { ManagerInfo } from './messages.js';
+import type { ManagerInfo, ManagerSetup } from './messages.js';
 import { prepareEmptyDirectory } from './prepare.js';
 import { watchOwnToken } from './token.js';
 
 const RETRY_MS = 250;
 
-export interface AgentManagerOptions {
-  readonly flags: ManagerOptions;
+export interface AgentManagerOptions extends Pick<ManagerSetup, 'flags' | 'token'> {
   readonly directory: string;
   /** Whether the flags name other managers. */
   readonly hasPeers: boolean;
-  /** The admin token with which an empty directory joins a cluster. */
-  readonly token: string | undefined;
   /** This agent's number among the agents that share the directory, from 1. */
   readonly nodeNumber: number;
   /** The other agents that share the directory. */

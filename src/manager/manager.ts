@@ -1,14 +1,12 @@
 import { openFailed } from '../../storage/directory.js';
 import { getSocketPath } from '../client/transport/unix-socket.js';
 import { residentBytes } from '../cluster/state/usage.js';
-import type { MetricsPage } from '../metrics/page.js';
 import { bearer } from '../protocol/token.js';
 import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { type Logger, stderrLogger } from '../shared/logger.js';
 import { packageVersion } from '../shared/package.js';
 import { type Random, systemRandom } from '../shared/random.js';
-import type { LocalServer } from './api/local.js';
 import { openLocalSocket } from './api/workers/local-socket.js';
 import { type Api, asManager, createApi } from './create-api.js';
 import { trimHeap } from './heap-trim.js';
@@ -20,7 +18,7 @@ import type { ManagerConfig } from './shared/config.js';
 import { fitToMachine } from './sizing.js';
 import { type FirstStart, startReplica } from './start-replica.js';
 
-export interface RunningManager {
+export interface RunningManager extends Pick<Api, 'local' | 'metrics'> {
   /** Base URL of the API, with its actual port. */
   readonly apiAddress: string;
   readonly replica: Replica;
@@ -32,12 +30,8 @@ export interface RunningManager {
    * to show the leader, and needs `adminToken`. Rejects with a QuorateError.
    */
   createAgentToken(secret: string, adminToken: string | undefined): Promise<string>;
-  /** Serves clients in this process. */
-  readonly local: LocalServer;
   /** Connects a worker whose connections run in this thread. */
   dial(authorization: string | undefined, events: SocketEvents): Socket;
-  /** The page of /metrics. Its code is loaded on the first call. */
-  metrics(): Promise<MetricsPage>;
   /** Hands leadership over, ends calls, persists the state and closes everything. Idempotent. */
   stop(): Promise<void>;
   /** Resolves if the manager stops itself on a disk failure or broken invariant. Never rejects. */

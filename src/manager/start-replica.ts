@@ -12,6 +12,7 @@ import { FinishedPreload } from '../cluster/state/restore.js';
 import { backlogBytes } from '../cluster/state/usage.js';
 import type { Histogram } from '../metrics/histogram.js';
 import { randomString, uuidBytes } from '../shared/random.js';
+import type { ClusterIdentity } from './bootstrap/bootstrapper.js';
 import { type ManagerContext, RetiredError } from './lifecycle.js';
 import { hasJoined, parseAddressBook } from './membership/address-book.js';
 import { type KnownBook, Members } from './membership/known-managers.js';
@@ -26,12 +27,7 @@ import { warnOfSmallHeap } from './sizing.js';
 import { createWriteHistogram, timedStorage } from './timed-storage.js';
 
 /** A disk's new membership in its cluster (bootstrap/). */
-export interface FirstStart {
-  /** The Raft configuration with which the empty log begins. */
-  readonly bootstrap: Configuration;
-  /** The address book, which lists the managers of the cluster. */
-  readonly known: KnownBook;
-}
+export type FirstStart = Pick<ClusterIdentity, 'bootstrap' | 'known'>;
 
 export interface ReplicaParts {
   readonly replica: Replica;

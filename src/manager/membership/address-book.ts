@@ -36,8 +36,8 @@ export interface ManagerEntry {
   readonly replaces: ServerId | 0;
 }
 
-export const NO_TIMELINE: Timeline = { number: 0, nonce: '' };
-export const EMPTY_BOOK: AddressBook = {
+const NO_TIMELINE: Timeline = { number: 0, nonce: '' };
+const EMPTY_BOOK: AddressBook = {
   timeline: NO_TIMELINE,
   nextId: serverId(1),
   minVoters: 0,

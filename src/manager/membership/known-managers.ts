@@ -3,7 +3,6 @@ import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import {
   type AddressBook,
   canFollow,
-  EMPTY_BOOK,
   findManager,
   type ManagerEntry,
   parseAddressBook,
@@ -18,12 +17,7 @@ export interface KnownBook {
 }
 
 /** Where a manager can be reached. */
-export interface Addresses {
-  /** host:port of its peer port. */
-  readonly peer: string;
-  /** Base URL of its API. */
-  readonly api: string;
-}
+export type Addresses = Pick<ManagerEntry, 'peer' | 'api'>;
 
 const areSame = (a: Addresses, b: Addresses): boolean => a.peer === b.peer && a.api === b.api;
 
@@ -54,8 +48,7 @@ export class Members {
     this.versions = versions;
     this.#overrides = overrides;
     this.#known = known ?? { index: 0 as LogIndex, text: '' };
-    this.#book =
-      this.#known.text === '' ? EMPTY_BOOK : parseAddressBook({ book: this.#known.text });
+    this.#book = parseAddressBook({ book: this.#known.text });
     this.#save = save;
   }
 

@@ -14,6 +14,7 @@ import { majority } from '../../../raft/quorum.js';
 import type { ErrorCode } from '../../protocol/errors.js';
 import {
   type AddressBook,
+  findManager,
   findManagerByName,
   hasJoined,
   isReplacement,
@@ -84,14 +85,7 @@ const notFound = (name: string, { managers }: AddressBook): MembershipRejection 
 const MAX_MANAGERS = 15;
 
 /** What a disk sends when it asks for a cluster identity. */
-export interface JoinRequest {
-  readonly name: string;
-  /** Identifies the disk, so that a repeated request gets the same id. */
-  readonly key: string;
-  readonly peer: string;
-  readonly api: string;
-  readonly labels: { readonly [label: string]: string };
-}
+export type JoinRequest = Pick<ManagerEntry, 'name' | 'key' | 'peer' | 'api' | 'labels'>;
 
 /**
  * Assigns an id to a new disk. It may replace a manager of the same name that has been silent for
@@ -302,9 +296,8 @@ export const move =
   ): MemberChangeRequest =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
-    const entry = book.managers.find((other) => other.id === id);
-    if (entry === undefined)
-      return rejected('managerNotFound', `no manager has the server id ${id}`);
+    const entry = findManager(book, id);
+    if (entry === null) return rejected('managerNotFound', `no manager has the server id ${id}`);
     if (entry.peer === to.peer && entry.api === to.api) return { code: 'done', manager: entry };
 
     const conflicting = book.managers.find((other) => {

@@ -12,12 +12,12 @@ import { atNextPeriod, type Clock, systemClock, type Timer } from '../../shared/
 import type { Logger } from '../../shared/logger.js';
 import { type Random, systemRandom } from '../../shared/random.js';
 import { wasRemoved } from '../membership/address-book.js';
-import type { Addresses, Members } from '../membership/known-managers.js';
+import type { Members } from '../membership/known-managers.js';
 import type { Endpoint } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
-import { BootCounters, type BootRecord, type BootStore } from './copied-disks.js';
+import { BootCounters, type BootStore } from './copied-disks.js';
 import { encodeWorkerHeartbeats } from './handoff.js';
-import { encodeJson, type FatalCode } from './handshake.js';
+import { encodeJson, type FatalCode, type Handshake } from './handshake.js';
 import {
   createPeerStats,
   DEFAULT_PEER_LIMITS,
@@ -31,17 +31,8 @@ import { sendSnapshotTo } from './snapshot-stream.js';
 import type { PeerKeys } from './tls.js';
 import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.js';
 
-export interface TcpTransportOptions {
-  readonly clusterId: string;
-  readonly serverId: ServerId;
-  readonly name: string;
-  /**
-   * This *boot* (one run of the process) and the earlier boots of its disk. Peers compare boots to
-   * detect a disk that was restored from an old copy (copied-disks.ts).
-   */
-  readonly start: BootRecord;
-  /** The addresses at which others reach this manager. */
-  readonly addresses: Addresses;
+export interface TcpTransportOptions
+  extends Pick<Handshake, 'clusterId' | 'serverId' | 'name' | 'start' | 'addresses'> {
   readonly members: Members;
   /** Null to accept no connections. */
   readonly listen: Endpoint | null;

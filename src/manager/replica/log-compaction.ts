@@ -7,13 +7,9 @@ import type { RecoveredState } from '../../../storage/storage.js';
 export type AppliedLog = Pick<RecoveredState, 'base' | 'configurations' | 'logSizes'>;
 
 /** A position up to which the log can be compacted, once enough bytes have followed it. */
-interface Mark {
-  readonly index: LogIndex;
-  readonly term: Term;
+interface Mark extends SnapshotMeta {
   /** The size of all entries up to this index. */
   readonly bytes: number;
-  /** The configuration in effect at this index, which a snapshot at this index must contain. */
-  readonly configuration: Configuration;
 }
 
 /** The approximate size of an entry on disk without its data. */

@@ -16,7 +16,7 @@ import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
 import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
-import { Closed, Duration, Id, Query, TargetsResponseSchema } from './schemas/common.js';
+import { Closed, Duration, Id, Nullable, Query, TargetsResponseSchema } from './schemas/common.js';
 import * as deployments from './schemas/deployments.js';
 import * as events from './schemas/events.js';
 import * as exec from './schemas/exec.js';
@@ -187,8 +187,8 @@ const ROWS = {
     query: TaskQuerySchema,
     response: Type.Object({
       tasks: Type.Array(tasks.TaskViewSchema),
-      cursor: Type.Union([Type.String(), Type.Null()]),
-      lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
+      cursor: Nullable(Type.String()),
+      lastScannedAt: Nullable(Type.Number(), {
         description:
           'The time of the last task that was checked for this page, which shows how far the search has come',
       }),
@@ -480,7 +480,7 @@ const ROWS = {
     response: Type.Object({
       nodes: Type.Array(nodes.NodeViewSchema),
       total: Type.Optional(Type.Integer({ description: 'How many nodes match, on all pages' })),
-      cursor: Type.Union([Type.String(), Type.Null()]),
+      cursor: Nullable(Type.String()),
       revision: Type.Integer(),
     }),
   },

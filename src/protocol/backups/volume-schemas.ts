@@ -6,13 +6,11 @@
 import { type Static, Type } from 'typebox';
 import { VOLUME_CONTENTS } from '../../model/backups/volumes.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { Closed, Duration, Id, Nullable, Query } from '../schemas/common.js';
+import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from '../schemas/common.js';
 import { RetentionSchema, StoredBackupSchema } from './store-schemas.js';
 
 const Words = (description: string) =>
-  Type.Unsafe<readonly string[]>(
-    Type.Array(Type.String({ maxLength: 8192 }), { minItems: 1, maxItems: 100, description }),
-  );
+  ReadonlyList(Type.String({ maxLength: 8192 }), { minItems: 1, maxItems: 100, description });
 const Command = (description: string) => Type.Optional(Words(description));
 
 export const VolumeDefinitionSchema = Closed({

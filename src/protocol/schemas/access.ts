@@ -4,22 +4,17 @@ import { type Static, Type } from 'typebox';
 import { LEFTOVER_KINDS, LEFTOVER_MOMENTS, ROLES } from '../../model/access/credentials.js';
 import { MAX_SCOPE_PATTERNS } from '../../model/access/scope.js';
 import { HOST_GRANT_PATTERN } from '../../model/services/route.js';
-import { Closed, Duration, Id, Labels, QueuePatterns } from './common.js';
+import { Closed, Duration, Id, Labels, Nullable, QueuePatterns, ReadonlyList } from './common.js';
 
 const RoleSchema = Type.Enum([...ROLES]);
-const TimeOrNull = Type.Union([
-  Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-  Type.Null(),
-]);
+const TimeOrNull = Nullable(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }));
 
-const HostGrants = Type.Unsafe<readonly string[]>(
-  Type.Array(Type.String({ pattern: HOST_GRANT_PATTERN, maxLength: 253 }), {
-    minItems: 1,
-    maxItems: MAX_SCOPE_PATTERNS,
-    description:
-      'For a token that is limited to `queues`: the hosts that the routes of its services may use, such as pay.example or *.billing.example',
-  }),
-);
+const HostGrants = ReadonlyList(Type.String({ pattern: HOST_GRANT_PATTERN, maxLength: 253 }), {
+  minItems: 1,
+  maxItems: MAX_SCOPE_PATTERNS,
+  description:
+    'For a token that is limited to `queues`: the hosts that the routes of its services may use, such as pay.example or *.billing.example',
+});
 
 /** Times are milliseconds since 1970. A token with `expiresAt` null does not expire. */
 export const TokenViewSchema = Type.Object({
@@ -73,7 +68,7 @@ export type CreatedToken = Static<typeof CreatedTokenSchema>;
 /** `role` is null if the manager requires no tokens. Then every caller may do everything. */
 export const CallerSchema = Type.Object({
   name: Type.String(),
-  role: Type.Union([RoleSchema, Type.Null()]),
+  role: Nullable(RoleSchema),
   queues: Type.Optional(QueuePatterns),
 });
 

@@ -24,15 +24,19 @@ export const Closed = <Fields extends Type.TProperties>(fields: Fields) =>
 /** The parameters of a query. All are optional, and unknown ones are rejected. */
 export const Query = <Fields extends Type.TProperties>(fields: Fields) =>
   Type.Partial(Type.Object(fields), closed);
+/** An array whose TypeScript type is readonly. */
+export const ReadonlyList = <Item extends Type.TSchema>(
+  item: Item,
+  options: Type.TArrayOptions = {},
+) => Type.Unsafe<readonly Type.Static<Item>[]>(Type.Array(item, options));
+
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
-export const QueuePatterns = Type.Unsafe<readonly string[]>(
-  Type.Array(Type.String({ pattern: SCOPE_PATTERN }), {
-    minItems: 1,
-    maxItems: MAX_SCOPE_PATTERNS,
-    description:
-      'The queues and handlers to which the token is limited. Each entry is a name, or a prefix such as billing-*',
-  }),
-);
+export const QueuePatterns = ReadonlyList(Type.String({ pattern: SCOPE_PATTERN }), {
+  minItems: 1,
+  maxItems: MAX_SCOPE_PATTERNS,
+  description:
+    'The queues and handlers to which the token is limited. Each entry is a name, or a prefix such as billing-*',
+});
 export const Label = Type.Unsafe<string>(LABEL.schema);
 export const Labels = Type.Unsafe<Record<string, string>>(TASK_ROWS.labels.schema);
 
@@ -62,9 +66,7 @@ export const ResourcesSchema = Type.Unsafe<Resources>({
 export const SecretName = Type.String({ pattern: SECRET_NAME_PATTERN });
 export const DeviceIds = Type.Record(
   Type.String({ pattern: DEVICE_KIND_PATTERN }),
-  Type.Unsafe<readonly string[]>(
-    Type.Array(Type.String({ pattern: DEVICE_ID_PATTERN }), { maxItems: 10_000 }),
-  ),
+  ReadonlyList(Type.String({ pattern: DEVICE_ID_PATTERN }), { maxItems: 10_000 }),
   { maxProperties: 64, ...closed },
 );
 

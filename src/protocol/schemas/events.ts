@@ -1,9 +1,9 @@
 import { type Static, Type } from 'typebox';
 import type { EventAction, EventType } from '../../model/event-types.js';
-import { Id } from './common.js';
+import { Id, Nullable } from './common.js';
 import { PreemptorSchema } from './tasks.js';
 
-const TextOrNull = Type.Union([Type.String(), Type.Null()]);
+const TextOrNull = Nullable(Type.String());
 
 /** Who did what to which entity. `type` is, for example, task.succeeded or node.lost. */
 export const AuditEventSchema = Type.Object({

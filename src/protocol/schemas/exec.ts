@@ -5,7 +5,7 @@
 
 import { type Static, Type } from 'typebox';
 import { EXEC_CHUNK_BYTES } from '../exec.js';
-import { Closed, Id } from './common.js';
+import { Closed, Id, Nullable, ReadonlyList } from './common.js';
 
 const Offset = (description: string) =>
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description });
@@ -23,12 +23,10 @@ const TerminalSizeSchema = Closed({ columns: Cells, rows: Cells });
 export type TerminalSize = Static<typeof TerminalSizeSchema>;
 
 export const CreateExecBodySchema = Closed({
-  command: Type.Unsafe<readonly string[]>(
-    Type.Array(Type.String(), {
-      minItems: 1,
-      description: 'The program and its arguments. They are not interpreted by a shell',
-    }),
-  ),
+  command: ReadonlyList(Type.String(), {
+    minItems: 1,
+    description: 'The program and its arguments. They are not interpreted by a shell',
+  }),
   instanceId: Type.Optional(Id),
   terminal: Type.Optional(TerminalSizeSchema),
 });
@@ -71,7 +69,7 @@ export type ExecStep = Omit<Static<typeof ContinueExecBodySchema>, 'instanceId'>
 export const ExecProgressSchema = Type.Object({
   stdinBytes: Offset('How many bytes of input have been accepted. Send the remaining bytes again'),
   output: Type.Array(Type.Object({ stream: Type.Enum(['stdout', 'stderr']), data: Base64 })),
-  exitCode: Type.Union([Type.Integer(), Type.Null()], {
+  exitCode: Nullable(Type.Integer(), {
     description:
       'The exit code. It is set once the command has exited and you have confirmed all of its output',
   }),
@@ -91,7 +89,7 @@ export const ExecRequestSchema = Type.Union([
     ...REQUEST_FIELDS,
     create: Closed({
       command: CreateExecBodySchema.properties.command,
-      terminal: Type.Union([TerminalSizeSchema, Type.Null()]),
+      terminal: Nullable(TerminalSizeSchema),
       epoch: Type.Integer(),
     }),
   }),

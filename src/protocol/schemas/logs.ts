@@ -4,7 +4,7 @@
  */
 
 import { type Static, Type } from 'typebox';
-import { Closed, Duration, Query } from './common.js';
+import { Closed, Duration, Nullable, Query } from './common.js';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -31,7 +31,7 @@ export const LogPageSchema = Type.Object({
   /** The attempt that wrote the output. The fields are 0, 0 and null before the first attempt. */
   attempt: Type.Integer(),
   epoch: Type.Integer(),
-  nodeId: Type.Union([Type.String(), Type.Null()]),
+  nodeId: Nullable(Type.String()),
   continues: Type.Optional(
     Type.Literal(true, {
       description:
@@ -44,10 +44,10 @@ export const LogPageSchema = Type.Object({
   }),
   sinceOffset,
   ...outputFields,
-  missing: Type.Union([Type.String(), Type.Null()], {
+  missing: Nullable(Type.String(), {
     description: 'A readable explanation of why a part of the output may be missing at the moment',
   }),
-  next: Type.Union([LogOffsetSchema, Type.Null()], {
+  next: Nullable(LogOffsetSchema, {
     description:
       'The position of the next chunk, or null if the task has finished and there is no more output',
   }),

@@ -3,13 +3,19 @@
 import { type Static, Type } from 'typebox';
 import type { NodeUsage } from '../../model/nodes/usage.js';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
-import { closed, DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema } from './common.js';
+import {
+  closed,
+  DeviceIds,
+  Id,
+  Nullable,
+  QueuePatterns,
+  ReadonlyList,
+  ResourcesSchema,
+} from './common.js';
 import { HandlerRunTimeSchema } from './task-times.js';
 import { AttemptOutcomeSchema } from './tasks.js';
 
-const Allowed = Type.Unsafe<readonly string[]>(
-  Type.Array(Type.String({ maxLength: 4096 }), { maxItems: 10_000 }),
-);
+const Allowed = ReadonlyList(Type.String({ maxLength: 4096 }), { maxItems: 10_000 });
 
 /** The types of tasks that a worker can run. */
 export const CapabilitiesSchema = Type.Object({
@@ -36,18 +42,16 @@ export const CapabilitiesSchema = Type.Object({
     }),
   ),
   features: Type.Optional(
-    Type.Unsafe<readonly string[]>(
-      Type.Array(Type.String({ maxLength: 32 }), {
-        maxItems: 64,
-        description:
-          "`prefetch` if the worker supports prefetching. Quorate's own workers also name their release here",
-      }),
-    ),
+    ReadonlyList(Type.String({ maxLength: 32 }), {
+      maxItems: 64,
+      description:
+        "`prefetch` if the worker supports prefetching. Quorate's own workers also name their release here",
+    }),
   ),
   allows: Type.Optional(
     Type.Partial(
       Type.Object({
-        ports: Type.Unsafe<readonly number[]>(Type.Array(Type.Integer(), { maxItems: 1024 })),
+        ports: ReadonlyList(Type.Integer(), { maxItems: 1024 }),
         mounts: Allowed,
         networks: Allowed,
         users: Allowed,
@@ -134,7 +138,7 @@ export const NodeViewSchema = Type.Object({
   devices: DeviceIds,
   usedDevices: Type.Record(Type.String(), Type.Integer()),
   /** The names of the secrets that the node's worker has. */
-  secrets: Type.Unsafe<readonly string[]>(Type.Array(Type.String())),
+  secrets: ReadonlyList(Type.String()),
   limits: Type.Boolean({
     description: 'Whether programs are limited to the memory and CPU time that they asked for',
   }),

@@ -120,7 +120,7 @@ export const OverviewSchema = Type.Object({
   at: Type.Number(),
   alerts: AlertsSchema,
   cluster: ClusterViewSchema,
-  managers: Type.Union([Type.Array(ManagerViewSchema), Type.Null()], {
+  managers: Nullable(Type.Array(ManagerViewSchema), {
     description:
       'The managers as the leader knows them, or null if the response comes from another manager',
   }),
@@ -181,10 +181,10 @@ export const ErrorGroupViewSchema = Type.Object({
     description:
       'The first code that the error or one of its causes has, or else the signal or exit code',
   }),
-  status: Type.Union([Type.Integer(), Type.Null()], {
+  status: Nullable(Type.Integer(), {
     description: 'The HTTP or SMTP status of the error',
   }),
-  frame: Type.Union([Type.String(), Type.Null()], {
+  frame: Nullable(Type.String(), {
     description: 'The first stack frame that is in your own code',
   }),
   count: Type.Integer(),
@@ -200,8 +200,8 @@ export const ErrorGroupViewSchema = Type.Object({
 
 export const FailuresResponseSchema = Type.Object({
   groups: Type.Array(ErrorGroupViewSchema),
-  cursor: Type.Union([Type.String(), Type.Null()]),
-  lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
+  cursor: Nullable(Type.String()),
+  lastScannedAt: Nullable(Type.Number(), {
     description: 'The time at which the last task that was checked for this page ended',
   }),
 });

@@ -4,7 +4,7 @@ import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule
 import { RUN_OUTCOMES } from '../../model/schedule.js';
 import { INTERNAL } from '../../model/stability.js';
 import { omitTimeOptions } from '../../model/task.js';
-import { Application, Closed } from './common.js';
+import { Application, Closed, Nullable } from './common.js';
 import { requestFields, viewFields } from './options.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
 import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
@@ -36,7 +36,7 @@ export const TriggerScheduleBodySchema = Closed({
   ),
 });
 
-const TimeOrNull = Type.Union([Type.Number(), Type.Null()]);
+const TimeOrNull = Nullable(Type.Number());
 
 /** Times are milliseconds since 1970. */
 export const ScheduleViewSchema = Type.Object({
@@ -44,7 +44,7 @@ export const ScheduleViewSchema = Type.Object({
   application: Application,
   ...viewFields(SCHEDULE_ROWS),
   at: TimeOrNull,
-  timeZone: Type.Union([Type.String(), Type.Null()]),
+  timeZone: Nullable(Type.String()),
   paused: Type.Boolean(),
   canChange: Type.Boolean({
     ...INTERNAL,
@@ -65,10 +65,10 @@ export const ScheduleViewSchema = Type.Object({
     description:
       'The next due times. You get five times for a single schedule, and one time in a list of schedules. There are none if the schedule is paused or has ended',
   }),
-  lastDueAt: Type.Union([Type.Number(), Type.Null()], {
+  lastDueAt: Nullable(Type.Number(), {
     description: 'The last due time at which a task was submitted',
   }),
-  lastTaskId: Type.Union([Type.String(), Type.Null()]),
+  lastTaskId: Nullable(Type.String()),
   submitted: Type.Integer({ description: 'How many tasks the schedule has submitted' }),
   skipped: Type.Integer({
     description:
@@ -106,6 +106,6 @@ export type ScheduleView = Static<typeof ScheduleViewSchema>;
 
 export const SchedulesResponseSchema = Type.Object({
   schedules: Type.Array(ScheduleViewSchema),
-  cursor: Type.Union([Type.String(), Type.Null()]),
+  cursor: Nullable(Type.String()),
   revision: Type.Integer(),
 });

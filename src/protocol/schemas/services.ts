@@ -43,6 +43,7 @@ import {
   Label,
   Nullable,
   Query,
+  ReadonlyList,
   RequestId,
   SecretName,
 } from './common.js';
@@ -69,9 +70,7 @@ const Names = Type.Array(Type.String({ minLength: 1, maxLength: 128 }), {
   maxItems: 32,
 });
 const Words = (description: string) =>
-  Type.Unsafe<readonly string[]>(
-    Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 4096, description }),
-  );
+  ReadonlyList(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 4096, description });
 
 export const ServiceDefinitionSchema = OptionalFields(
   {
@@ -195,12 +194,10 @@ export const ServiceDefinitionSchema = OptionalFields(
       },
       SERVICE_ROWS.healthCheck.description,
     ),
-    dependsOn: Type.Unsafe<readonly string[]>(
-      Type.Array(Type.String({ pattern: SERVICE_REFERENCE_PATTERN }), {
-        maxItems: 32,
-        description: 'The services that must be healthy before a new version starts',
-      }),
-    ),
+    dependsOn: ReadonlyList(Type.String({ pattern: SERVICE_REFERENCE_PATTERN }), {
+      maxItems: 32,
+      description: 'The services that must be healthy before a new version starts',
+    }),
     beforeRollout: Type.Object(
       {
         command: Words(
@@ -230,14 +227,12 @@ export const ServiceDefinitionSchema = OptionalFields(
           }),
         ),
         hosts: Type.Optional(
-          Type.Unsafe<readonly string[]>(
-            Type.Array(Type.String({ pattern: ROUTE_HOST_PATTERN, maxLength: 253 }), {
-              minItems: 1,
-              maxItems: MAX_ROUTE_HOSTS,
-              description:
-                'Several host names, which you can give instead of `host`. Each host gets its own router, and so its own certificate',
-            }),
-          ),
+          ReadonlyList(Type.String({ pattern: ROUTE_HOST_PATTERN, maxLength: 253 }), {
+            minItems: 1,
+            maxItems: MAX_ROUTE_HOSTS,
+            description:
+              'Several host names, which you can give instead of `host`. Each host gets its own router, and so its own certificate',
+          }),
         ),
         pathPrefix: Type.Optional(
           Type.String({
@@ -309,14 +304,12 @@ export const ManifestSchema = OptionalFields(
       ...PREVIEW,
       description: 'Keeps the services, schedules and volumes of the application on one node',
     }),
-    secrets: Type.Unsafe<readonly string[]>(
-      Type.Array(ApplicationSecretName, {
-        ...PREVIEW,
-        maxItems: MAX_SECRET_NAMES,
-        description:
-          'The secrets that the cluster stores for the application. If a service uses a secret that is not listed here, the value comes from a file on the worker',
-      }),
-    ),
+    secrets: ReadonlyList(ApplicationSecretName, {
+      ...PREVIEW,
+      maxItems: MAX_SECRET_NAMES,
+      description:
+        'The secrets that the cluster stores for the application. If a service uses a secret that is not listed here, the value comes from a file on the worker',
+    }),
     registries: Type.Record(
       Type.String({ pattern: '^[a-z0-9.:\\[\\]-]{1,255}$' }),
       Closed({
@@ -431,11 +424,9 @@ export const InstanceStatusSchema = Type.Object({
   imageDigest: Type.Optional(Type.String({ pattern: IMAGE_PIN_PATTERN })),
   /** The paths that the image declares with VOLUME. */
   imageVolumes: Type.Optional(
-    Type.Unsafe<readonly string[]>(
-      Type.Array(Type.String({ maxLength: MAX_IMAGE_VOLUME_CHARS }), {
-        maxItems: MAX_IMAGE_VOLUMES,
-      }),
-    ),
+    ReadonlyList(Type.String({ maxLength: MAX_IMAGE_VOLUME_CHARS }), {
+      maxItems: MAX_IMAGE_VOLUMES,
+    }),
   ),
 });
 

@@ -35,6 +35,7 @@ import {
   FieldProblemFields,
   Id,
   Nullable,
+  ReadonlyList,
   RequestId,
   Time,
 } from './common.js';
@@ -85,12 +86,10 @@ const ArraySchema = Type.Object(
     from: Type.Optional(ArrayIndex),
     to: Type.Optional(ArrayIndex),
     inputs: Type.Optional(
-      Type.Unsafe<readonly unknown[]>(
-        Type.Array(Type.Unknown(), {
-          description:
-            'One input for each element. A handler gets it as its input, and a program gets it in QUORATE_ARRAY_INPUT',
-        }),
-      ),
+      ReadonlyList(Type.Unknown(), {
+        description:
+          'One input for each element. A handler gets it as its input, and a program gets it in QUORATE_ARRAY_INPUT',
+      }),
     ),
     payloads: Type.Optional(
       Type.Array(PayloadSchema, {
@@ -100,7 +99,7 @@ const ArraySchema = Type.Object(
     ),
     matrix: Type.Optional(
       ParameterMap(
-        Type.Unsafe<readonly string[]>(Type.Array(ParameterValue, { maxItems: 256 })),
+        ReadonlyList(ParameterValue, { maxItems: 256 }),
         'The possible values of each parameter. The array gets one element for each combination',
       ),
     ),
@@ -235,19 +234,17 @@ export const AttemptResultSchema = Type.Object({
   /** How many earlier bytes were dropped from the beginning of `output`. */
   outputOffset: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
   /** The byte lengths of the alternating parts of stdout and stderr. Empty if all is stdout. */
-  outputSegments: Type.Unsafe<readonly number[]>(
-    Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 }),
-  ),
+  outputSegments: ReadonlyList(Type.Integer({ minimum: 0, maximum: 262_144 }), {
+    maxItems: 10_000,
+  }),
   /** The exact bytes if they are not UTF-8. The limit is the length of 262,144 bytes in base64. */
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   outputTimes: Type.Optional(
-    Type.Unsafe<readonly number[]>(
-      Type.Array(Type.Integer({ minimum: -(2 ** 45), maximum: 2 ** 45 }), {
-        maxItems: 2 * MAX_TIME_MARKS,
-        description:
-          'When the lines of the output arrived, as pairs of numbers: the bytes and the milliseconds since the pair before. The first pair counts from the beginning of the output and from 1970. Missing if no times were recorded',
-      }),
-    ),
+    ReadonlyList(Type.Integer({ minimum: -(2 ** 45), maximum: 2 ** 45 }), {
+      maxItems: 2 * MAX_TIME_MARKS,
+      description:
+        'When the lines of the output arrived, as pairs of numbers: the bytes and the milliseconds since the pair before. The first pair counts from the beginning of the output and from 1970. Missing if no times were recorded',
+    }),
   ),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,
@@ -262,7 +259,7 @@ export const AttemptResultSchema = Type.Object({
  */
 export const SubmitResultSchema = Type.Object({
   id: Type.String(),
-  state: Type.Union([TaskStateSchema, Type.Null()]),
+  state: Nullable(TaskStateSchema),
   existing: Type.Boolean(),
   isCreator: IsCreator,
   revision: Type.Integer(),
@@ -387,21 +384,19 @@ export const TaskViewFields = {
  */
 export const OptionalViewFieldsSchema = Type.Partial(
   Type.Object({
-    retrying: Type.Optional(
-      Type.Object(
-        {
-          step: Nullable(
-            Type.String({
-              description: 'The name of the step that has failed, if the failure was in a step',
-            }),
-          ),
-          error: Type.String(),
-          failedAt: Type.Number(),
-        },
-        {
-          description: "The task's latest failure. Only set while the task is waiting for a retry",
-        },
-      ),
+    retrying: Type.Object(
+      {
+        step: Nullable(
+          Type.String({
+            description: 'The name of the step that has failed, if the failure was in a step',
+          }),
+        ),
+        error: Type.String(),
+        failedAt: Type.Number(),
+      },
+      {
+        description: "The task's latest failure. Only set while the task is waiting for a retry",
+      },
     ),
     undo: Type.Enum(UNDO_STATES, {
       ...PREVIEW,

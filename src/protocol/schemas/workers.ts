@@ -34,7 +34,16 @@ import {
 import type { DependencyTraces } from '../handlers.js';
 import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.js';
 import { ClusterRefSchema } from './cluster.js';
-import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
+import {
+  closed,
+  DeviceIds,
+  Id,
+  Labels,
+  Nullable,
+  ReadonlyList,
+  ResourcesSchema,
+  SecretName,
+} from './common.js';
 import { CapabilitiesSchema, NodeUsageSchema } from './nodes.js';
 import { PayloadSchema } from './run.js';
 import { InstanceStatusSchema } from './services.js';
@@ -73,9 +82,7 @@ export const RegisterBodySchema = Type.Object({
   /** The ids of the node's devices, by kind. Each device serves one attempt at a time. */
   devices: Type.Optional(DeviceIds),
   /** The names of the worker's secrets. The values never leave the worker. */
-  secrets: Type.Optional(
-    Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
-  ),
+  secrets: Type.Optional(ReadonlyList(SecretName, { maxItems: 10_000 })),
   /** The volumes on the node's disk. Missing if the worker cannot keep volumes. */
   volumes: Type.Optional(DeclaredVolumes),
   /** The directories of deleted volumes that are still on its disk. */

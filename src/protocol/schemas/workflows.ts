@@ -137,7 +137,7 @@ const PendingReason = (description: string) =>
 /** A task of a workflow with its edges, without input and result. */
 export const WorkflowTaskSchema = Type.Object({
   id: Type.String(),
-  state: Type.Union([TaskStateSchema, Type.Null()], {
+  state: Nullable(TaskStateSchema, {
     description: 'The state of the task, or null if the task has been deleted',
   }),
   pendingReason: PendingReason('Why the task is pending. An array has no pending reason'),
@@ -246,7 +246,7 @@ export type WorkflowGraph = Static<typeof WorkflowGraphSchema>;
 
 export const DependencyResultSchema = Type.Object({
   id: Type.String(),
-  state: Type.Union([TaskStateSchema, Type.Null()]),
+  state: Nullable(TaskStateSchema),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,
   exitCode: Nullable(Type.Integer()),

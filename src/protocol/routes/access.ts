@@ -4,11 +4,10 @@
  * token, and `certificate` accepts the token or certificate of a machine.
  */
 
-import { ADMIN, PUBLIC, type Route } from './route.js';
+import { ADMIN, MANAGER, PUBLIC, type Route } from './route.js';
 
 const LOGIN = { where: 'leader', role: 'read', scoped: 'allow', internal: true } as const;
 const CERTIFICATE = { where: 'leader', role: 'certificate', scoped: 'filter' } as const;
-const MANAGER = { where: 'leader', role: 'manager', scoped: 'deny', internal: true } as const;
 
 export const accessRoutes = {
   setRecoveryKey: {

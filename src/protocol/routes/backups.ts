@@ -1,4 +1,4 @@
-import { ADMIN, CLUSTER_READ, type Route } from './route.js';
+import { ADMIN, CLUSTER_READ, MANAGER, type Route } from './route.js';
 
 export const backupRoutes = {
   getBackupStore: {
@@ -22,13 +22,11 @@ export const backupRoutes = {
       'Stop the backups to the store, and forget its credentials. No backup is deleted. Idempotent',
   },
   probeBackupStore: {
+    ...MANAGER,
     method: 'POST',
     path: '/v1/backup-store/probe',
     where: 'local',
-    role: 'manager',
-    scoped: 'deny',
     readOnly: true,
-    internal: true,
     summary: 'The leader asks another manager whether that manager can use a store',
   },
   createBackup: {

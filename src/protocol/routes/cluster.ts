@@ -3,7 +3,16 @@
  * `scoped` how a token that is limited to queues is treated (route.ts).
  */
 
-import { ADMIN, CLUSTER_OPERATE, CLUSTER_READ, LEADER_READ, PUBLIC, type Route } from './route.js';
+import {
+  ADMIN,
+  CLUSTER_OPERATE,
+  CLUSTER_READ,
+  LEADER_READ,
+  MANAGER,
+  PUBLIC,
+  READ,
+  type Route,
+} from './route.js';
 
 export const clusterRoutes = {
   getLeader: {
@@ -19,20 +28,15 @@ export const clusterRoutes = {
     summary: 'Get the identity of this manager and of its cluster',
   },
   listManagers: {
-    method: 'GET',
+    ...LEADER_READ,
     path: '/v1/managers',
-    where: 'leader',
-    role: 'read',
     scoped: 'allow',
     summary: 'List the managers of the cluster, as the leader knows them',
   },
   joinCluster: {
+    ...MANAGER,
     method: 'POST',
     path: '/v1/managers',
-    where: 'leader',
-    role: 'manager',
-    scoped: 'deny',
-    internal: true,
     summary: 'A new manager joins the cluster',
   },
   removeManager: {
@@ -102,19 +106,15 @@ export const clusterRoutes = {
       'Activate the newest cluster version that all managers support. After this, you cannot go back to the previous release',
   },
   getCluster: {
-    method: 'GET',
+    ...READ,
     path: '/v1/cluster',
     where: 'local',
-    role: 'read',
-    scoped: 'filter',
     summary: 'The cluster as this manager sees it',
   },
   getAlerts: {
-    method: 'GET',
+    ...READ,
     path: '/v1/alerts',
     where: 'local',
-    role: 'read',
-    scoped: 'filter',
     summary:
       'The problems that need attention, as this manager sees them. The leader has the most complete list',
   },

@@ -84,3 +84,5 @@ export const OPERATE = { where: 'leader', role: 'operate', scoped: 'filter' } as
 export const CLUSTER_OPERATE = { ...OPERATE, scoped: 'deny' } as const;
 /** The administration of the whole cluster. */
 export const ADMIN = { where: 'leader', role: 'admin', scoped: 'deny' } as const;
+/** The calls of one manager to another. */
+export const MANAGER = { ...ADMIN, role: 'manager', internal: true } as const;

@@ -1,4 +1,4 @@
-import { EXECUTE, READ, type Route, SUBMIT } from './route.js';
+import { EXECUTE, MANAGER, READ, type Route, SUBMIT } from './route.js';
 
 /** Reads by proxies and monitors. */
 const DISCOVERY = { method: 'GET', where: 'any', role: 'metrics', scoped: 'filter' } as const;
@@ -74,13 +74,11 @@ export const serviceRoutes = {
       'Write the input of a command, read its output, or kill the command. The request is safe to repeat',
   },
   relayExec: {
+    ...MANAGER,
     method: 'POST',
     path: '/v1/nodes/:id/exec',
     alwaysWaits: true,
     where: 'local',
-    role: 'manager',
-    scoped: 'deny',
-    internal: true,
     summary:
       'A manager forwards a request about a command to the manager that the worker is connected to',
   },

@@ -3,18 +3,16 @@
 import { isRequestAtFault } from '../../client/transport/response.js';
 import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
 import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
-import { QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
+import { CALL_TIMEOUT_MS } from '../connection/port.js';
 import type { Executor, ExecutorHooks } from '../executors/executor.js';
 import type { AttemptOutput } from '../executors/output.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { InstanceHost } from '../services/instance.js';
+import { callLeader, type ResultSource } from '../tasks/results.js';
 import type { StagedVolumes } from '../volumes/staged-volumes.js';
 import type { Volumes } from '../volumes/volumes.js';
 
-const RETRY_MS = 250;
 /** A store may take this long to join the parts of a large object. */
 const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
 
@@ -22,12 +20,7 @@ const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
 export interface VolumeTaskHost {
   readonly volumes: Volumes;
   readonly instanceHost: InstanceHost;
-  readonly leader: {
-    readonly connection: ConnectionPort;
-    /** The id of this worker's node. */
-    readonly nodeId: string;
-    readonly clock: Clock;
-  };
+  readonly leader: ResultSource;
   findExecutor(assignment: Assignment): Executor | undefined;
   /** Throws if a secret is missing. */
   readSecrets(assignment: Assignment): Pick<AttemptResources, 'secrets' | 'files'>;
@@ -79,25 +72,13 @@ export function announce({ hooks }: VolumeTaskContext, text: string): void {
  * leader if there is none. Rejects if the leader or the store refuses the step.
  */
 export async function takeStep<Step extends VolumeStep>(
-  { leader: { connection, nodeId, clock }, assignment, signal }: VolumeTaskContext,
+  { leader, assignment, signal }: VolumeTaskContext,
   step: Step,
 ): Promise<StepResults[Step['type']]> {
   const body = { task: assignment.taskId, epoch: assignment.epoch, step };
-  for (; ; await pause(clock, RETRY_MS, signal)) {
-    signal.throwIfAborted();
-    const leader = await connection.findLeader(RETRY_MS);
-    if (leader === null) continue;
-
-    const input = { params: { id: nodeId }, query: {}, body };
-    const result = await connection.call(leader, 'takeVolumeStep', input, {
-      timeoutMs: STEP_TIMEOUT_MS,
-      signal,
-    });
-    if (result.kind === 'ok') return result.response as StepResults[Step['type']];
-    if (result.kind !== 'rejected') continue;
-
-    const { code, detail } = result.problem;
-    if (isRequestAtFault(code) || code.startsWith('store') || code === 'internal')
-      throw new QuorateError(code, detail);
-  }
+  const response = await callLeader(leader, 'takeVolumeStep', { query: {}, body }, signal, {
+    timeoutMs: STEP_TIMEOUT_MS,
+    isFinal: (code) => isRequestAtFault(code) || code.startsWith('store') || code === 'internal',
+  });
+  return response as StepResults[Step['type']];
 }

@@ -10,6 +10,7 @@ const RETRY_MS = 250;
 
 export interface ResultSource {
   readonly connection: ConnectionPort;
+  /** The id of this worker's node. */
   readonly nodeId: string;
   readonly clock: Clock;
 }
@@ -28,36 +29,38 @@ export function fetchResults(
     ...children,
     ...(cursor === null ? null : { cursor }),
   };
-  return readFromLeader(source, 'listResults', query, signal);
+  return callLeader(source, 'listResults', { query, body: null }, signal);
 }
 
-export const fetchHistory = (
+export function fetchHistory(
   source: ResultSource,
   { taskId, epoch }: Assignment,
   range: { readonly from: number; readonly valuesFrom?: number },
   signal: AbortSignal,
-): Promise<HistoryPage> =>
-  readFromLeader(source, 'readHistory', { task: taskId, epoch, ...range }, signal);
+): Promise<HistoryPage> {
+  const query = { task: taskId, epoch, ...range };
+  return callLeader(source, 'readHistory', { query, body: null }, signal);
+}
 
 /**
  * Waits for a leader if there is none. Rejects when `signal` aborts, or with a QuorateError if the
- * attempt is not current any more.
+ * leader's refusal `isFinal`, for example because the attempt is not current any more.
  */
-async function readFromLeader<Route extends 'listResults' | 'readHistory'>(
+export async function callLeader<Route extends 'listResults' | 'readHistory' | 'takeVolumeStep'>(
   { connection, nodeId, clock }: ResultSource,
   route: Route,
-  query: object,
+  request: { readonly query: object; readonly body: object | null },
   signal: AbortSignal,
+  { timeoutMs = CALL_TIMEOUT_MS, isFinal = isRequestAtFault } = {},
 ) {
-  const input = { params: { id: nodeId }, query, body: null } as never;
+  const input = { params: { id: nodeId }, ...request } as never;
   for (;;) {
     signal.throwIfAborted();
     const leader = await connection.findLeader(RETRY_MS);
     if (leader !== null) {
-      const limits = { timeoutMs: CALL_TIMEOUT_MS, signal };
-      const result = await connection.call(leader, route, input, limits);
+      const result = await connection.call(leader, route, input, { timeoutMs, signal });
       if (result.kind === 'ok') return result.response;
-      if (result.kind === 'rejected' && isRequestAtFault(result.problem.code))
+      if (result.kind === 'rejected' && isFinal(result.problem.code))
         throw new QuorateError(result.problem.code, result.problem.detail);
     }
     await pause(clock, RETRY_MS, signal);

@@ -3,16 +3,17 @@
  * checked. A dump is either fed to a command such as `psql` in a temporary instance of the service,
  * or saved as a file such as `dump.rdb`. A `Loader` describes that instance and its dumps.
  */
-import { opendir } from 'node:fs/promises';
-import { join } from 'node:path';
+import { chown, mkdir, opendir, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { must } from '../../model/util/invariant.js';
 import { toVolumeReference } from '../../model/volume.js';
 import type { Loader } from '../../protocol/backups/volume-steps.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { RestoredFile } from '../resources/attempt-resources.js';
 import { loadDump } from './commands.js';
 import { announce, type RestoreContext } from './context.js';
 import { type CheckedDump, checkRestored } from './restore-check.js';
-import { putFiles } from './restored-files.js';
-import { withTemporaryInstance } from './temporary-instance.js';
+import { prepareTemporaryRun, withTemporaryInstance } from './temporary-instance.js';
 
 /** A dump in the store that has been read to its end once. */
 export interface StoredDump {
@@ -102,6 +103,56 @@ async function saveFiles(
     return { directory: getPath(context, name), path: command.file, bytes, read };
   });
   await putFiles(context, assignment, files);
+}
+
+/**
+ * Puts the dumps of volumes with `restore: { file }` in place. No instance runs on those volumes
+ * yet. `assignment` is that of the service's temporary instance.
+ */
+async function putFiles(
+  context: RestoreContext,
+  assignment: Assignment,
+  files: readonly RestoredFile[],
+): Promise<void> {
+  if (files.length === 0) return;
+  if (assignment.run.type === 'container') return putByEngine(context, assignment, files);
+
+  const user = context.volumes.execUser;
+  for (const { directory, path, read } of files) {
+    await mkdir(join(directory, dirname(path)), { recursive: true });
+    await writeFile(join(directory, path), read(), { flag: 'wx' });
+    if (user === null) continue;
+
+    // The program's user gets the file, and each directory above the file within the volume.
+    for (let entry = path; entry !== '.'; entry = dirname(entry))
+      await chown(join(directory, entry), user.uid, user.gid);
+  }
+}
+
+/** If the container executor is given `restoredFiles`, it writes those files instead of running. */
+async function putByEngine(
+  context: RestoreContext,
+  serviceAssignment: Assignment,
+  restoredFiles: readonly RestoredFile[],
+): Promise<void> {
+  const { signal } = context;
+  const { assignment, executor, hooks, resources, mask } = await prepareTemporaryRun(
+    context,
+    serviceAssignment,
+    { isOffline: true },
+  );
+  signal.throwIfAborted();
+  const run = executor.start(assignment, hooks, { ...resources, restoredFiles });
+
+  const stop = (): void => run.stop('cancelled', 0);
+  signal.addEventListener('abort', stop);
+  const { state, result } = await run.done;
+  signal.removeEventListener('abort', stop);
+
+  if (state !== 'succeeded')
+    throw new Error(
+      `the dump could not be saved in the new volume: ${mask.text(result.error ?? state)}`,
+    );
 }
 
 async function runCommands(

@@ -27,8 +27,8 @@ import { type HandlerSet, HandlerSets } from './executors/handler/handler-sets.j
 import { createIdentity, type WorkerIdentity } from './identity.js';
 import { KnownManagers } from './known-managers.js';
 import type { MetricsServer } from './metrics.js';
-import { describeNode, type NodeFacts } from './node-spec.js';
 import { OfferedHandlers } from './offered-handlers.js';
+import { describeOwnInstance, isInTemporaryInstance } from './own-instance.js';
 import { DeviceClaims } from './resources/device-claims.js';
 import { Devices } from './resources/devices.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
@@ -37,7 +37,7 @@ import { createServiceMask } from './service-secrets.js';
 import { ExecSessions } from './services/exec-sessions.js';
 import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { ReplacementWait } from './services/replacements.js';
-import { WorkerSession } from './session.js';
+import { type NodeSpec, WorkerSession } from './session.js';
 import { createUsageReporter, openVolumes, resolveCapacity, type Startup } from './startup.js';
 import { Attempts } from './tasks/attempts.js';
 import { WorkerEmitter } from './tasks/events.js';
@@ -68,11 +68,12 @@ interface Lifecycle {
   onFatal(error: Error): void;
 }
 
-export class WorkerParts implements NodeFacts {
+export class WorkerParts {
   readonly options: Startup['options'];
   readonly clock: Clock;
   readonly logger: Logger;
   readonly startup: Startup;
+  /** A random text that differs for each start of the worker. */
   readonly startId: string;
 
   readonly devices: Devices;
@@ -178,7 +179,7 @@ export class WorkerParts implements NodeFacts {
     return this.options.executors?.container !== undefined;
   }
 
-  /** Tells the leader that something in the node's spec (node-spec.ts) has changed. */
+  /** Tells the leader that something in the node's spec (`describeNode`) has changed. */
   readonly reregister = (): void => this.session.reregister();
 
   /** Like `reregister`, but waits until the cluster knows. Does nothing before the start. */
@@ -466,3 +467,50 @@ export class WorkerParts implements NodeFacts {
 
 /** Eight hexadecimal digits that distinguish this start of the worker from its other starts. */
 const createStartId = (random: Random): string => random.uint32().toString(16).padStart(8, '0');
+
+/**
+ * The *spec* of a node is what its worker declares when it registers: what the node can run, and
+ * which resources it has. Whenever one of these facts changes, the worker registers again.
+ */
+function describeNode(node: WorkerParts): NodeSpec {
+  const { options, identity, containers, metrics, address } = node;
+  // Each start is a new incarnation, so the cluster knows that the attempts of the previous
+  // incarnation are gone.
+  const incarnation = [identity.key, node.startId, identity.bootId].filter(Boolean).join('.');
+  // A worker inside the temporary instance of a restore would see a half-loaded database.
+  const takesNoTasks = node.isPaused || isInTemporaryInstance();
+
+  return {
+    labels: options.labels ?? {},
+    capabilities: {
+      programs: node.executorSet.executors.exec !== undefined,
+      containers: node.runsContainers,
+      ...(containers?.networks.hasFirewall === false && { firewall: false }),
+      ...node.offered.capabilities,
+    },
+    capacity: node.capacity,
+    devices: node.devices.allocatable,
+    secrets: node.secrets?.names ?? [],
+    ...describeVolumes(node.volumes),
+    ...containers?.problems,
+    limits: node.executorSet.limits,
+    incarnation,
+    ...(identity.stoppedIncarnation && { stoppedIncarnation: identity.stoppedIncarnation }),
+    ...describeOwnInstance(),
+    agent: options.isAgent === true,
+    ...(metrics && { metrics: metrics.advertisedAddress }),
+    ...(address !== null && { address }),
+    ...(containers && { bindAddress: options.bindAddress ?? null }),
+    ...(takesNoTasks && { paused: true }),
+  };
+}
+
+const describeVolumes = (volumes: Volumes) => ({
+  ...(volumes.declared && {
+    volumes: volumes.declared,
+    volumeLeftovers: volumes.removals.list(),
+  }),
+  ...(volumes.setAsideCopies.length > 0 && {
+    setAsideCopies: [...volumes.setAsideCopies],
+  }),
+});

@@ -39,7 +39,6 @@ export const CreatedExecSchema = Type.Object({
     description: 'Whether the command has a terminal. Only a command in a container can get one',
   }),
 });
-export type CreatedExec = Static<typeof CreatedExecSchema>;
 
 const STEP_FIELDS = {
   stdin: Type.Optional(

@@ -9,7 +9,8 @@ import { PassThrough } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { ExecOptions, ExecWriter } from '../../../src/client/services/exec.js';
-import type { CreatedExec, ExecProgress } from '../../../src/protocol/schemas/exec.js';
+import type { ResponseOf } from '../../../src/protocol/http.js';
+import type { ExecProgress } from '../../../src/protocol/schemas/exec.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { tryReadFile } from '../../../src/shared/try-read.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
@@ -328,7 +329,7 @@ async function checkFollower(t: Test, cluster: TestCluster): Promise<void> {
 
   const { id, instanceId } = (await post('/v1/services/a/exec', {
     command: ['cat'],
-  })) as CreatedExec;
+  })) as ResponseOf<'createExec'>;
   const step = { instanceId, stdin: { from: 0, data: btoa('hi'), end: true }, outputFrom: 0 };
   const read = async () => ((await post(`/v1/execs/${id}`, step)) as ExecProgress).output[0];
   t.same(await waitFor('output', read), { stream: 'stdout', data: btoa('hi') }, 'via a follower');

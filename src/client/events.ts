@@ -2,7 +2,7 @@ import type { EventAction, EventKind, EventType } from '../model/event-types.js'
 import { CompactedError, fromProblem, QuorateError } from '../protocol/errors.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import type { QueryOf } from '../protocol/http.js';
-import type { StreamResult } from '../protocol/transport.js';
+import type { CallFailure } from '../protocol/transport.js';
 import { pause } from '../shared/clock.js';
 import { jitter } from '../shared/random.js';
 import { RETRYABLE_CODES, type RetryContext } from './transport/retry.js';
@@ -118,15 +118,13 @@ function toStart(cursor: EventOptions['after'], since: EventOptions['since']) {
   return since === undefined ? {} : { since };
 }
 
-type Failure = Exclude<StreamResult<EventLine>, { readonly kind: 'ok' }>;
-
-const describeFailure = (failure: Failure): string =>
+const describeFailure = (failure: CallFailure): string =>
   failure.kind === 'unreachable' ? failure.reason : failure.problem.detail;
 
 /** Throws if a retry cannot help, at this manager or at any other. */
 function throwIfPermanent(
   managers: RetryContext['managers'],
-  failure: Failure,
+  failure: CallFailure,
   servedAt: number,
 ): void {
   if (failure.kind === 'rejected' && !RETRYABLE_CODES.has(failure.problem.code))

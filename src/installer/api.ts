@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
-import { createHttpTransport, download } from '../client/transport/http-call.js';
+import { createHttpTransport, streamBackup } from '../client/transport/http-call.js';
 import { fromProblem, type Problem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import {
@@ -289,7 +289,7 @@ export class ClusterApi {
     // This call waits for a leader, and thereby sets `#access`.
     await this.call('listManagers');
     const { url, token } = this.#access as Access;
-    const response = await download(url, 'getBackup', ELECTION_MS, { token });
+    const response = await streamBackup(url, ELECTION_MS, { token });
     if (response.kind === 'ok') return response.bytes;
     throw response.kind === 'rejected'
       ? fromProblem(response.problem)

@@ -17,14 +17,13 @@ export interface Unreachable {
   readonly retryAfterMs?: number;
 }
 
-/**
- * `rejected` means that the manager responded with a problem document. `isBusy` is set if the
- * request had to wait long for its turn, because the manager is overloaded.
- */
+/** `rejected` means that the manager responded with a problem document. */
+export type CallFailure = { readonly kind: 'rejected'; readonly problem: Problem } | Unreachable;
+
+/** `isBusy` is set if the request had to wait long for its turn at an overloaded manager. */
 export type RequestResult<Name extends RouteName> =
   | { readonly kind: 'ok'; readonly response: ResponseOf<Name>; readonly isBusy?: true }
-  | { readonly kind: 'rejected'; readonly problem: Problem }
-  | Unreachable;
+  | CallFailure;
 
 export interface RequestOptions {
   readonly timeoutMs: number;
@@ -45,9 +44,7 @@ export interface RequestOptions {
 }
 
 export type StreamResult<Line> =
-  | { readonly kind: 'ok'; readonly lines: AsyncIterable<Line> }
-  | { readonly kind: 'rejected'; readonly problem: Problem }
-  | Unreachable;
+  { readonly kind: 'ok'; readonly lines: AsyncIterable<Line> } | CallFailure;
 
 export interface WatchOptions {
   /** The stream ends after this long without a byte. */

@@ -10,9 +10,10 @@
 
 import type { ApplicationHosts } from '../model/services/addresses.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
+import type { CallFailure } from '../protocol/transport.js';
 import { pause } from '../shared/clock.js';
 import { jitter } from '../shared/random.js';
-import { CALL_TIMEOUT_MS, type CallFailure, describeFailure } from './connection/port.js';
+import { CALL_TIMEOUT_MS, describeFailure } from './connection/port.js';
 import {
   type FinishedEpochs,
   isOlder,

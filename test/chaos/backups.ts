@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { freePort } from '../../src/cli/lib/processes/children.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { download } from '../../src/client/transport/http-call.js';
+import { streamBackup } from '../../src/client/transport/http-call.js';
 import { openBackup, saveBackup } from '../../src/manager/backups/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
@@ -102,7 +102,7 @@ export async function backUp(
       await waitFor(
         'a backup',
         async () => {
-          const response = await download(address, 'getBackup', WAIT_MS, cluster.credentials);
+          const response = await streamBackup(address, WAIT_MS, cluster.credentials);
           // A backup fails while there is no leader.
           if (response.kind === 'ok') return saveBackup(file, response.bytes);
           output = JSON.stringify(response);

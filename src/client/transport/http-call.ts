@@ -18,18 +18,12 @@ export function createHttpTransport(
   return createTransport(options);
 }
 
-/** Streams a large response on its own connection. Fails after `silenceMs` idle. Never rejects. */
-export function download(
+/** Streams a backup on its own connection. Fails after `silenceMs` idle. Never rejects. */
+export function streamBackup(
   address: string,
-  name: 'getBackup',
   silenceMs: number,
   options: HttpTransportOptions = {},
   query: { readonly id?: string } = {},
 ): Promise<Download> {
-  return createTransport(options).download(
-    address,
-    name,
-    { params: {}, query, body: null },
-    silenceMs,
-  );
+  return createTransport(options).streamBackup(address, query, silenceMs);
 }

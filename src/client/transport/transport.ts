@@ -2,7 +2,7 @@ import { type ClientRequest, request as httpRequest, type IncomingMessage } from
 import type { Socket } from 'node:net';
 import { type NumberParser, toBigInt } from '../../model/util/json-numbers.js';
 import type { EventLine } from '../../protocol/events.js';
-import type { RequestInput } from '../../protocol/http.js';
+import type { QueryOf, RequestInput } from '../../protocol/http.js';
 import { toStampHeaders } from '../../protocol/late-write-headers.js';
 import { LineSplitter } from '../../protocol/ndjson.js';
 import type { Route } from '../../protocol/routes/route.js';
@@ -19,6 +19,7 @@ import {
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import { bearer, needsTls, pinsCa } from '../../protocol/token.js';
 import type {
+  CallFailure,
   RequestOptions,
   RequestResult,
   StreamResult,
@@ -75,9 +76,9 @@ export interface HttpTransportOptions {
 
 export const MAX_RESPONSE_BYTES = 256 << 20;
 
-type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 /** `bytes` rejects if the response is incomplete. */
-export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
+export type Download =
+  { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | CallFailure;
 
 /**
  * A Transport on node:http (docs/decisions/code.md). Each request has its own timeout, because a
@@ -141,24 +142,14 @@ export class HttpTransport implements Transport {
     return this.#stream(address, 'watchEvents', input, options);
   }
 
-  download<Name extends RouteName>(
-    address: string,
-    name: Name,
-    input: RequestInput<Name>,
-    silenceMs: number,
-  ): Promise<Download> {
-    return this.#request<Name, Download>(
-      address,
-      name,
-      input,
-      { timeoutMs: silenceMs },
-      (response) => ({
-        kind: 'ok',
-        bytes: response.setTimeout(silenceMs, () =>
-          response.destroy(new Error(`nothing received for ${silenceMs} ms`)),
-        ),
-      }),
-    );
+  streamBackup(address: string, query: QueryOf<'getBackup'>, silenceMs: number): Promise<Download> {
+    const input = { params: {}, query, body: null };
+    return this.#request(address, 'getBackup', input, { timeoutMs: silenceMs }, (response) => ({
+      kind: 'ok' as const,
+      bytes: response.setTimeout(silenceMs, () =>
+        response.destroy(new Error(`nothing received for ${silenceMs} ms`)),
+      ),
+    }));
   }
 
   /** Later calls use new connections. Calls in flight finish on the old ones, which time out. */
@@ -212,14 +203,14 @@ export class HttpTransport implements Transport {
     input: RequestInput<Name>,
     options: RequestOptions,
     openStream: ((response: IncomingMessage) => Result) | null,
-  ): Promise<Result | Failure> {
+  ): Promise<Result | CallFailure> {
     const outgoing = encodeRequest(name, input);
     if (outgoing.kind === 'rejected') return Promise.resolve(outgoing);
     if (this.#closing.signal.aborted) return Promise.resolve(unreachable(false, 'closed'));
     if (options.signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
 
     const takenOver = this.callWithoutHttp?.(address, name, input, outgoing.body, options);
-    if (takenOver != null) return takenOver as Promise<Result | Failure>;
+    if (takenOver != null) return takenOver as Promise<Result | CallFailure>;
 
     let pool: ConnectionPool;
     try {
@@ -242,7 +233,7 @@ export class HttpTransport implements Transport {
     outgoing: EncodedRequest,
     options: RequestOptions,
     openStream: ((response: IncomingMessage) => Result) | null,
-  ): Promise<Result | Failure> {
+  ): Promise<Result | CallFailure> {
     const { clock, onDate } = this.#options;
     const { signal, timeoutMs, isBackground = false } = options;
     const startedAt = clock.nowMs();
@@ -285,7 +276,7 @@ export class HttpTransport implements Transport {
           this.#readBody(address, outgoing, response, (result) => {
             const missedLeader = result.kind === 'rejected' && result.problem.code === 'noLeader';
             if (missedLeader && options.forwarded === true) this.#hangUp(pool, socket);
-            resolve(result as Result | Failure);
+            resolve(result as Result | CallFailure);
           });
         }
       };
@@ -337,7 +328,7 @@ export class HttpTransport implements Transport {
   }
 
   /** `#servedAddresses` explains why an untrusted certificate is not always a permanent error. */
-  #toFailure(wasSent: boolean, error: unknown, address: string): Failure {
+  #toFailure(wasSent: boolean, error: unknown, address: string): CallFailure {
     const failure = toUnreachable(wasSent, error, address);
     const isKnownProxy = this.usesSystemCas && this.#servedAddresses.has(address);
     const isTemporary = isKnownProxy && failure.permanent?.code === 'certificateUntrusted';

@@ -5,7 +5,7 @@ import type { RouteName } from '../../protocol/routes.js';
 import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
 import type { ReportsBody } from '../../protocol/schemas/workers.js';
-import type { RequestResult, Transport } from '../../protocol/transport.js';
+import type { CallFailure, Transport } from '../../protocol/transport.js';
 import type { SharedLease } from '../shared/lease.js';
 
 /**
@@ -67,8 +67,6 @@ export interface ConnectionPort extends Transport {
  * that made it slow.
  */
 export const CALL_TIMEOUT_MS = 30_000;
-
-export type CallFailure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 
 /** The status to pass to `markFailed` after a call has failed. */
 export const describeFailure = (failure: CallFailure): string =>

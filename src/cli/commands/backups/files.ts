@@ -1,6 +1,6 @@
 /* What the commands share that download backups and write them to files. */
 import { existsSync } from 'node:fs';
-import { download } from '../../../client/transport/http-call.js';
+import { streamBackup } from '../../../client/transport/http-call.js';
 import { retryThroughProxy } from '../../../client/transport/retry.js';
 import { fromProblem, QuorateError } from '../../../protocol/errors.js';
 import { systemClock } from '../../../shared/clock.js';
@@ -45,7 +45,7 @@ export async function downloadBackup(
     const response = await retryThroughProxy(
       { clock: systemClock, random: systemRandom },
       idleTimeoutMs,
-      () => download(address, 'getBackup', idleTimeoutMs, credentials, query),
+      () => streamBackup(address, idleTimeoutMs, credentials, query),
     );
     if (response.kind === 'ok') return response.bytes;
     if (response.kind === 'rejected') rejection = fromProblem(response.problem);

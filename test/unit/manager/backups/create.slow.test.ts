@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { UNKNOWN_CLUSTER } from '../../../../raft/membership.js';
-import { download } from '../../../../src/client/transport/http-call.js';
+import { streamBackup } from '../../../../src/client/transport/http-call.js';
 import { ChecksumVerifier } from '../../../../src/manager/backups/checksum.js';
 import {
   createBackup,
@@ -203,7 +203,7 @@ t.test('a backup from any manager contains everything acknowledged before it', a
   await cluster.submit(await cluster.leads(), tasks('t', 300, 'x'.repeat(1000)));
 
   for (const id of [cluster.leader as number, cluster.follower]) {
-    const response = await download(cluster.addressOf(id), 'getBackup', 60_000);
+    const response = await streamBackup(cluster.addressOf(id), 60_000);
     if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
     const file = join(directory, `b${id}`);
     await saveBackup(file, response.bytes);
@@ -225,7 +225,7 @@ t.test('a backup from any manager contains everything acknowledged before it', a
   }
 
   // A download from a closed port reports why it has failed.
-  t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), {
+  t.match(await streamBackup('http://127.0.0.1:1', 1000), {
     kind: 'unreachable',
     reason: /ECONNREFUSED/,
   });

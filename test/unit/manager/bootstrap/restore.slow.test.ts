@@ -7,7 +7,7 @@ import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { Client } from '../../../../src/client/client.js';
-import { createHttpTransport, download } from '../../../../src/client/transport/http-call.js';
+import { createHttpTransport, streamBackup } from '../../../../src/client/transport/http-call.js';
 import { ALL_SERVICES, ALL_TASKS } from '../../../../src/cluster/state/queues/paused.js';
 import { type Backup, openBackup, saveBackup } from '../../../../src/manager/backups/file.js';
 import { saveInitialRecoveryKey } from '../../../../src/manager/bootstrap/initial-access.js';
@@ -88,7 +88,7 @@ async function open(t: Test): Promise<Fixture> {
 }
 
 async function createTestBackup({ address, token, folder }: Fixture): Promise<Backup> {
-  const response = await download(address, 'getBackup', 60_000, { token });
+  const response = await streamBackup(address, 60_000, { token });
   if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
   const file = join(folder, 'backup');
   await saveBackup(file, response.bytes);

@@ -4,12 +4,12 @@ import { isRequestAtFault } from '../../client/transport/response.js';
 import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
 import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import { callLeader, type LeaderAccess } from '../connection/call-leader.js';
 import { CALL_TIMEOUT_MS } from '../connection/port.js';
 import type { Executor, ExecutorHooks } from '../executors/executor.js';
 import type { AttemptOutput } from '../executors/output.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { InstanceHost } from '../services/instance.js';
-import { callLeader, type ResultSource } from '../tasks/results.js';
 import type { StagedVolumes } from '../volumes/staged-volumes.js';
 import type { Volumes } from '../volumes/volumes.js';
 
@@ -20,7 +20,7 @@ const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
 export interface VolumeTaskHost {
   readonly volumes: Volumes;
   readonly instanceHost: InstanceHost;
-  readonly leader: ResultSource;
+  readonly leader: LeaderAccess;
   findExecutor(assignment: Assignment): Executor | undefined;
   /** Throws if a secret is missing. */
   readSecrets(assignment: Assignment): Pick<AttemptResources, 'secrets' | 'files'>;

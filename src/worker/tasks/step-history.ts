@@ -2,12 +2,13 @@ import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
 import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { sleep } from '../../shared/clock.js';
+import type { LeaderAccess } from '../connection/call-leader.js';
 import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
 import type { SecretMask } from '../executors/secret-mask.js';
 import type { RateGuard } from './rate-guard.js';
 import type { Outbox } from './reports.js';
 import type { ResultCache } from './result-cache.js';
-import { fetchHistory, fetchResults, type ResultSource } from './results.js';
+import { fetchHistory, fetchResults } from './results.js';
 
 /** How often a retry asks the rate guard again. */
 const GUARD_POLL_MS = 50;
@@ -18,7 +19,7 @@ export interface HistoryOptions {
   readonly resetTimeout: (epoch: number, next: 'paused' | 'running') => void;
   readonly outbox: Outbox;
   readonly resultCache: ResultCache;
-  readonly resultSource: () => ResultSource;
+  readonly resultSource: () => LeaderAccess;
   /** Hides the secrets of the service in which this worker runs. Null if there are none. */
   readonly serviceMask: SecretMask | null;
 }

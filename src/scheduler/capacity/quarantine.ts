@@ -77,7 +77,7 @@ export function planQuarantined(
     const feasible = selectSafestForServices(state, task, accepted);
 
     const isEmpty = (node: NodeEntry): boolean => hasNoJob(node) && canPlace(node, schedulingClass);
-    const empty = fewestTasks(feasible, isEmpty);
+    const empty = fewestTasks(feasible.filter(isEmpty));
     if (empty !== null) {
       pairs.push({ task, node: empty });
       taken.add(empty);
@@ -111,7 +111,7 @@ function chooseNodeToEmpty(
   nowMs: ClusterTime,
 ): NodeEntry | null {
   const closed = nodes.find((node) => findQuarantinedTask(node, nowMs) !== null || taken.has(node));
-  return closed ?? fewestTasks(nodes, () => true);
+  return closed ?? fewestTasks(nodes);
 }
 
 /**
@@ -134,14 +134,5 @@ function selectSafestForServices(state: ClusterState, task: Task, nodes: NodeEnt
 const byTaskCount = (a: NodeEntry, b: NodeEntry): number =>
   a.assigned.size - b.assigned.size || a.session - b.session;
 
-function fewestTasks(
-  nodes: Iterable<NodeEntry>,
-  fits: (node: NodeEntry) => boolean,
-): NodeEntry | null {
-  let best: NodeEntry | null = null;
-  for (const node of nodes) {
-    if (!fits(node)) continue;
-    if (best === null || byTaskCount(node, best) < 0) best = node;
-  }
-  return best;
-}
+const fewestTasks = (nodes: readonly NodeEntry[]): NodeEntry | null =>
+  nodes.toSorted(byTaskCount)[0] ?? null;

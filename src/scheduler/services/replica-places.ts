@@ -10,9 +10,9 @@
  * This file chooses the nodes on which to reserve room in advance in those cases.
  */
 
+import { findFittingNodes } from '../../cluster/queries/services/preflights.js';
 import { keepsFailing } from '../../cluster/queries/services/replica-places.js';
 import {
-  fitsLater,
   isRuledOutByLabels,
   type ObservedInstance,
   observeAll,
@@ -25,11 +25,10 @@ import {
   isRollingOut,
   isSingleWriter,
   type Service,
-  toInstanceSpec,
 } from '../../model/service.js';
 import { findUnboundReplica, hasRoomInstead } from '../capacity/room-for-replicas.js';
 import { isApplicationElsewhere } from './facts.js';
-import { hasStaticPort, Room } from './free-capacity.js';
+import { hasStaticPort } from './free-capacity.js';
 import { getMaxStarts } from './plan.js';
 import { type ServiceContext, Spread } from './spread.js';
 
@@ -57,7 +56,7 @@ export function planPlaces(context: ServiceContext, service: Service): NodeId[] 
 
 function chooseForGlobal(state: ClusterState, service: Service): NodeId[] {
   const placedNodeIds = new Set(service.places?.map(({ nodeId }) => nodeId));
-  return [...findUsableNodeIds(state, service)].filter((nodeId) => !placedNodeIds.has(nodeId));
+  return findFittingNodes(state, service).filter((nodeId) => !placedNodeIds.has(nodeId));
 }
 
 function hasUnplacedDependency(state: ClusterState, { dependsOn = [] }: Service): boolean {
@@ -79,14 +78,6 @@ function mayStopBeforeMoving(state: ClusterState, service: Service): boolean {
   return isRollingOut(service) || places.some(({ nodeId }) => mustLeave(nodeId));
 }
 
-/** The nodes on which the desired version will fit once their jobs have ended. */
-function findUsableNodeIds(state: ClusterState, service: Service): Set<NodeId> {
-  const version = getVersion(service);
-  const spec = toInstanceSpec(service, version);
-  const nodes = [...new Room(state, service, version).nodes.values()];
-  return new Set(nodes.filter((node) => fitsLater(node, service, spec)).map(({ id }) => id));
-}
-
 function chooseForReplicas(
   context: ServiceContext,
   service: Service,
@@ -95,7 +86,7 @@ function chooseForReplicas(
 ): NodeId[] {
   const { state } = context;
   const version = getVersion(service);
-  const usableNodeIds = findUsableNodeIds(state, service);
+  const usableNodeIds = new Set(findFittingNodes(state, service));
   const usablePlaces = (service.places ?? []).filter(({ nodeId }) => usableNodeIds.has(nodeId));
   const placedNodeIds = new Set(usablePlaces.map(({ nodeId }) => nodeId));
 

@@ -132,18 +132,7 @@ const COMMANDS: {
     subject: task,
     permit: checkTask,
   },
-  retry: {
-    apply: (context, { taskId, dependents, fresh, abortedSteps, unlessGivenUp }) =>
-      retryTask(context, taskId, {
-        dependents: dependents === true,
-        fresh,
-        abortedSteps,
-        unlessGivenUp,
-      }),
-    subject: task,
-    permit: checkRetryRights,
-    grows: true,
-  },
+  retry: { apply: retryTask, subject: task, permit: checkRetryRights, grows: true },
   signal: { apply: signal, subject: task, permit: checkTask, grows: true },
   wake: { apply: wake, subject: task, permit: checkTask },
   updateTask: { apply: updateTask, subject: task, permit: checkTask },
@@ -157,14 +146,8 @@ const COMMANDS: {
   purge: { apply: purgeTasks, subject: cluster, permit: () => null },
   assign: { apply: (context, { pairs }) => assign(context, pairs), subject: cluster },
   preempt: { apply: preempt, subject: task },
-  timeoutAttempt: {
-    apply: (context, command) => timeoutAttempt(context, command.taskId, command.epoch),
-    subject: task,
-  },
-  expireLease: {
-    apply: (context, command) => expireLease(context, command.taskId, command.epoch),
-    subject: task,
-  },
+  timeoutAttempt: { apply: timeoutAttempt, subject: task },
+  expireLease: { apply: expireLease, subject: task },
   expireOldLeases: { apply: expireOldLeases, subject: cluster, silent: true },
 
   pause: { apply: pause, subject: queue, permit: checkQueue },

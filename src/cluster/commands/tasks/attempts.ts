@@ -7,8 +7,8 @@
  * node, and is `waiting` there for a slot.
  */
 
-import type { Outcome } from '../../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
+import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { NodeId } from '../../../model/ids.js';
 import { hasUndoBegun } from '../../../model/steps/undo.js';
 import {
   type Attempt,
@@ -104,8 +104,12 @@ export function sendStop(
 }
 
 /** The leader proposes this command for an attempt whose worker has not stopped it in time. */
-export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
+export function timeoutAttempt(
+  context: ApplyContext,
+  command: CommandOf<'timeoutAttempt'>,
+): Outcome {
   const { state, index } = context;
+  const { taskId: id, epoch: expectedEpoch } = command;
   const task = state.tasks.get(id);
   const isOver =
     task === undefined || task.status.epoch !== expectedEpoch || task.status.state === 'pending';

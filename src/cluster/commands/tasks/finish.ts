@@ -15,8 +15,8 @@
  * Reasons: docs/decisions/attempts.md.
  */
 
-import type { Outcome } from '../../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
+import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { NodeId, TaskId } from '../../../model/ids.js';
 import { FOREVER } from '../../../model/steps/history.js';
 import { getUndoState, hasUndoBegun, needsUndo } from '../../../model/steps/undo.js';
 import {
@@ -300,7 +300,8 @@ export function abandonAttempt(
 }
 
 /** Ends an abandoned exclusive attempt, once its code can no longer be running. */
-export function expireLease(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
+export function expireLease(context: ApplyContext, command: CommandOf<'expireLease'>): Outcome {
+  const { taskId: id, epoch: expectedEpoch } = command;
   const task = context.state.tasks.get(id);
   if (task?.status.revocation == null || task.status.epoch !== expectedEpoch)
     return { code: 'stale', reason: `task ${id} has no revoked attempt ${expectedEpoch}` };

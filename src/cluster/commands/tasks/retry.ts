@@ -12,7 +12,7 @@
  * decides.
  */
 
-import type { Outcome } from '../../../model/command.js';
+import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
 import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
 import type { Task } from '../../../model/task.js';
@@ -47,7 +47,6 @@ import {
 interface RetryChoices extends StepChoices {
   /** Whether dependents run again even if they were allowed to go on after the task's failure. */
   readonly dependents: boolean;
-  readonly unlessGivenUp?: boolean | undefined;
 }
 
 /**
@@ -61,9 +60,10 @@ interface RetryChoices extends StepChoices {
  * - A handler continues after its finished steps, unless `fresh` is set.
  * - If the task's undoing has begun, only the rest of that undoing runs.
  */
-export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoices): Outcome {
+export function retryTask(context: ApplyContext, command: CommandOf<'retry'>): Outcome {
   const { state, index } = context;
-  const { dependents, fresh, abortedSteps } = choices;
+  const { taskId: id, fresh, abortedSteps, unlessGivenUp } = command;
+  const dependents = command.dependents === true;
   const unfinished = state.tasks.get(id);
   // The task is about to end, which would defeat the retry. But an `undo` may be in a backoff.
   const isBeingCancelled = unfinished?.status.cancelRequested && !hasUndoBegun(unfinished);
@@ -92,11 +92,11 @@ export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoic
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
 
   // The leader has checked this too, but a parent may have given up on its child since then.
-  const toCheck = choices.unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
+  const toCheck = unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
   if (toCheck && findAncestorThatGaveUp(context, toCheck) !== null)
     return rejected(id, describeGivenUp(id, null));
 
-  const rejection = reopenOnRequest(context, finished, choices);
+  const rejection = reopenOnRequest(context, finished, { dependents, fresh, abortedSteps });
   if (rejection !== null) return rejection;
   retryMembers(context, id, selectMembers(finished), { dependents, abortedSteps });
   return { code: 'ok', revision: index };

@@ -337,8 +337,7 @@ export const encodeAccess = ({
 }: AccessRecord): Uint8Array =>
   encodeRecord({ tokens, cas, recoveryKey, backupStore, copyOf } satisfies AccessRecord);
 
-export const decodeAccess = (value: Uint8Array): AccessRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of tokens') as AccessRecord;
+export const decodeAccess = (value: Uint8Array): AccessRecord => decodeRecord(value, 'tokens');
 
 /** The value of `h`. */
 export interface EventLogRecord {
@@ -360,7 +359,5 @@ export interface EventLogBounds {
   readonly end: EventPosition;
 }
 
-export const encodeEventLog = (record: EventLogRecord): Uint8Array => encodeRecord(record);
-
 export const decodeEventLog = (value: Uint8Array): EventLogRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of event log bounds') as EventLogRecord;
+  decodeRecord(value, 'event log bounds');

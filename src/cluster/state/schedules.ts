@@ -69,10 +69,6 @@ export class Schedules {
   /** The unfinished tasks with each `scheduleId`. Their order differs after a restart. */
   readonly runs = new Map<string, Set<Task>>();
 
-  get size(): number {
-    return this.#byId.size;
-  }
-
   get(id: ScheduleId): Schedule | undefined {
     return this.#byId.get(id)?.schedule;
   }

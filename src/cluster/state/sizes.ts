@@ -10,8 +10,7 @@
 
 import type { TaskId } from '../../model/ids.js';
 import type { Node, NodeSpec } from '../../model/node.js';
-import type { Halt, QueueSettings, RateBucket } from '../../model/queue.js';
-import { queueOf } from '../../model/queue.js';
+import { type Halt, type QueueSettings, queueOf, type RateBucket } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { historyBytes, type OpenWait } from '../../model/steps/stored-history.js';
 import {

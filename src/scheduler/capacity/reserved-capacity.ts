@@ -9,7 +9,7 @@
  * - The four reasons in firm-reservations.ts.
  */
 
-import type { KeptRoom, NodeEntry } from '../../cluster/state/entries.js';
+import type { NodeEntry } from '../../cluster/state/entries.js';
 import {
   canEverFit,
   canPlace,
@@ -27,7 +27,7 @@ import type { Reservation, Reservations } from './reservations.js';
  * kinds exist only in the leader's memory.
  */
 export type ReservedCapacity =
-  | { readonly reason: 'places'; readonly kept: readonly KeptRoom[] }
+  | { readonly reason: 'places' }
   | { readonly reason: 'runsAlone'; readonly holder: TaskSpec }
   | { readonly reason: 'largeTask'; readonly holder: TaskSpec; readonly reservation: Reservation }
   | FirmReservation;
@@ -42,7 +42,7 @@ export function listReservedCapacity(
   nowMs: ClusterTime,
 ): ReservedCapacity[] {
   const reserved: ReservedCapacity[] = [];
-  if (node.kept !== null) reserved.push({ reason: 'places', kept: node.kept });
+  if (node.kept !== null) reserved.push({ reason: 'places' });
   const alone = findQuarantinedTask(node, nowMs);
   if (alone !== null) reserved.push({ reason: 'runsAlone', holder: alone });
   if (reservations === null) return reserved;

@@ -33,8 +33,7 @@ import {
 } from '../../cluster/state/nodes/placement.js';
 import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import { NODE_ID_LABEL } from '../../model/ids.js';
+import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
 import { NODE_SPEC } from '../../model/node.js';
 import { type Constraint, NO_DEVICES } from '../../model/task.js';
 import { isJob } from '../../model/tasks/kind.js';
@@ -146,7 +145,7 @@ export class NodeIndex {
   constructor(
     state: ClusterState,
     isConnected: (node: NodeId) => boolean,
-    quarantined: ReadonlySet<NodeEntry> = new Set(),
+    quarantined: ReadonlySet<NodeEntry>,
   ) {
     this.#quarantined = quarantined;
     this.#state = state;

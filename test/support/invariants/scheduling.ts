@@ -30,9 +30,10 @@ export function checkQueues(state: ClusterState): void {
     );
   });
 
-  for (const [key, schedulingClass] of classes) {
+  for (const schedulingClass of classes.values()) {
+    const { key } = schedulingClass;
     invariant(
-      schedulingClass.key === key && schedulingClass.tasks === shared.get(schedulingClass),
+      classes.get(key) === schedulingClass && schedulingClass.tasks === shared.get(schedulingClass),
       'a scheduling class lives as long as a task has it',
       key,
       schedulingClass.tasks,

@@ -20,7 +20,8 @@ import {
   ALL_EVENTS_PREFIX,
   EVENT_LOG_KEY,
   type EventLogRecord,
-  encodeEventLog,
+  encodeRecord,
+  type RecordChange,
   USER_EVENTS_PREFIX,
 } from '../../codec/records.js';
 import type { NodeEntry, TaskEntry } from '../entries.js';
@@ -128,18 +129,13 @@ export class EventRecorder {
   }
 
   /** The records to write. */
-  take(writeSeq: number): { readonly key: string; readonly value: Uint8Array | null }[] {
+  take(writeSeq: number): RecordChange[] {
     const taken = [...this.all.take(writeSeq), ...this.users.take(writeSeq)];
-    if (taken.length > 0)
-      taken.push({
-        key: EVENT_LOG_KEY,
-        value: encodeEventLog({
-          all: this.all.bounds,
-          users: this.users.bounds,
-          timelineStart: this.timelineStart,
-        }),
-      });
-    return taken;
+    if (taken.length === 0) return taken;
+
+    const { all, users, timelineStart } = this;
+    const record: EventLogRecord = { all: all.bounds, users: users.bounds, timelineStart };
+    return [...taken, { key: EVENT_LOG_KEY, value: encodeRecord(record) }];
   }
 
   markDurable(writeSeq: number): void {

@@ -262,7 +262,7 @@ export class TaskStore {
 
   /** The internal structures, for checking invariants. */
   inspect() {
-    return { packs: this.#packs, dirty: this.#dirty };
+    return { packs: this.#packs };
   }
 
   #getShard(id: TaskId): Map<TaskId, TaskEntry> {

@@ -39,10 +39,4 @@ export class StickyMap<Key, Value extends object> {
       if (value !== undefined) yield value;
     }
   }
-
-  *[Symbol.iterator](): Generator<[Key, Value], void, undefined> {
-    for (const [key, value] of this.#map) {
-      if (value !== undefined) yield [key, value];
-    }
-  }
 }

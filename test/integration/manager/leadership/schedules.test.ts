@@ -180,7 +180,7 @@ t.test('an invalid schedule is rejected, with the field and the reason', async (
     /^schedule\.overlap: skip uses a unique key itself/,
   );
 
-  t.equal(sim.leader.replica.state.schedules.size, 0);
+  t.equal([...sim.leader.replica.state.schedules.values()].length, 0);
 });
 
 t.test('a schedule can be shown, run, paused, resumed, changed, listed and removed', async (t) => {

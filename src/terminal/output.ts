@@ -4,7 +4,7 @@ import { styleText } from 'node:util';
 import { formatCount } from '../model/text/counts.js';
 import type { WallTime } from '../model/time.js';
 import { stringifyJson } from '../model/util/json-numbers.js';
-import { EXIT, formatErrorMessage } from './exit.js';
+import { EXIT, ExitError, formatErrorMessage } from './exit.js';
 
 type Style = Parameters<typeof styleText>[0];
 type Stream = NodeJS.WriteStream;
@@ -32,6 +32,12 @@ export function printJson(value: unknown): void {
 
 export function printStderr(line: string): void {
   process.stderr.write(`${line}\n`);
+}
+
+/** Prints why the command fails, and ends it. */
+export function failWith(line: string, exitCode: number = EXIT.failed): never {
+  printStderr(line);
+  throw new ExitError(exitCode);
 }
 
 /** The flag that makes a command print JSON instead of text for people. */

@@ -4,12 +4,12 @@ import { Command } from 'commander';
 import { isWindows } from '../../../system/platform.js';
 import { readAccess } from '../../agent/files.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
-import { EXIT, ExitError, formatError, invalidConfig, toExitCode } from '../../terminal/exit.js';
+import { EXIT, formatError, invalidConfig, toExitCode } from '../../terminal/exit.js';
 import {
   continueOnOutputError,
+  failWith,
   guardOutput,
   printResult,
-  printStderr,
 } from '../../terminal/output.js';
 import { readJoinCredentials } from '../../terminal/token-file.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
@@ -188,10 +188,7 @@ async function serve(
     isLastNode: await agent.isLastNode(),
   });
 
-  if (reason instanceof Error) {
-    printStderr(formatError(reason));
-    throw new ExitError(toExitCode(reason));
-  }
+  if (reason instanceof Error) failWith(formatError(reason), toExitCode(reason));
   // A worker that failed earlier, and has been replaced since, may have set another exit code.
   process.exitCode = EXIT.ok;
   printResult(flags, { event: 'stopped', reason }, `the agent stopped (${reason})`);

@@ -6,7 +6,7 @@ import { formatDifference, formatValue } from '../../model/text/differences.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';
 import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
-import { print, printJson, printStderr } from '../../terminal/output.js';
+import { failWith, print, printJson, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
 import type { DefinitionFile } from '../lib/config/definition-file.js';
@@ -165,10 +165,7 @@ async function waitForApplication(
   );
 
   try {
-    if (error !== null) {
-      printStderr(formatError(error));
-      throw new ExitError(EXIT.failed);
-    }
+    if (error !== null) failWith(formatError(error));
 
     // A deployment can succeed before added replicas have started, but CI needs to know of those too.
     const versions = toVersions(changes.filter(({ action }) => action !== 'none'));

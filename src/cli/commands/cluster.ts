@@ -180,7 +180,7 @@ const login = (): Command =>
     });
 
 function toRestoreOptions(flags: ApplyFlags) {
-  const { restore, backup, cluster, drill, withSecrets, lost, skipCheck, yes } = flags;
+  const { restore, backup, cluster, drill, withSecrets, lost, skipCheck } = flags;
   const restoreFlags = { backup, cluster, drill, lost, 'skip-check': skipCheck };
   const stray = Object.entries(restoreFlags).find(([, value]) => value !== undefined);
   if (restore !== true && stray !== undefined)
@@ -196,7 +196,7 @@ function toRestoreOptions(flags: ApplyFlags) {
     withSecrets: withSecrets === true,
     lostNodes: lost ?? [],
     uncheckedVolumes: skipCheck ?? [],
-    confirm: async (question: string) => yes === true || (await confirm(question)),
+    confirm: (question: string) => confirm(question, flags),
   };
 }
 

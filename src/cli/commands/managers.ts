@@ -7,6 +7,7 @@ import { sleep, systemClock } from '../../shared/clock.js';
 import { updateContextManagers } from '../../terminal/contexts.js';
 import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.js';
 import {
+  failWith,
   formatDuration,
   printJson,
   printList,
@@ -93,15 +94,13 @@ async function waitForRole(
       roles.length === 0 ? own.length === 0 : own.some(({ role }) => roles.includes(role));
     if (isDone) return response;
 
-    if (systemClock.nowMs() > deadlineAt) {
-      printStderr(
+    if (systemClock.nowMs() > deadlineAt)
+      failWith(
         formatErrorMessage(
           'membershipChangeInProgress',
           'the change was accepted, but is not finished yet; check it with quorate managers',
         ),
       );
-      throw new ExitError(EXIT.failed);
-    }
     await sleep(systemClock, POLL_MS);
   }
 }

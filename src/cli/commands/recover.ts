@@ -11,8 +11,8 @@ import type { CommandRef } from '../../manager/bootstrap/skip-bad-command.js';
 import { ConfigError } from '../../manager/shared/config.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
-import { EXIT, ExitError, formatErrorMessage, UsageError } from '../../terminal/exit.js';
-import { formatCount, print, printJson, printStderr } from '../../terminal/output.js';
+import { formatErrorMessage, UsageError } from '../../terminal/exit.js';
+import { failWith, formatCount, print, printJson } from '../../terminal/output.js';
 import { collect, jsonOption } from '../lib/command.js';
 import { confirm } from '../lib/confirm.js';
 import { salvage } from './salvage.js';
@@ -55,7 +55,7 @@ export const command = (): Command =>
     .action(recover);
 
 async function recover(flags: Flags): Promise<void> {
-  const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, yes, json } = flags;
+  const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, json } = flags;
   if (salvageTo !== undefined) return salvage(dataDir, salvageTo, flags);
 
   const recovery = await Recovery.open(dataDir, toVoid.map(parseCommandRef));
@@ -64,10 +64,7 @@ async function recover(flags: Flags): Promise<void> {
     if (json === true) printJson({ event: 'survivor', ...survivor });
     else print(formatSurvivor(survivor, dataDir));
 
-    if (failure !== null) {
-      printStderr(formatFailure(failure, toVoid));
-      throw new ExitError(EXIT.failed);
-    }
+    if (failure !== null) failWith(formatFailure(failure, toVoid));
     if (survivor.rejection !== null && allowStaleDisk !== true)
       throw new ConfigError(
         `${dataDir} was rejected as an old copy (${survivor.rejection.code}): recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
@@ -77,10 +74,7 @@ async function recover(flags: Flags): Promise<void> {
         `the state in ${dataDir} differed from that of the majority at revision ${survivor.divergence.revision}, and has not changed since: recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
       );
 
-    if (yes !== true && !(await confirm('Start again from this data?'))) {
-      printStderr('nothing was changed');
-      throw new ExitError(EXIT.failed);
-    }
+    if (!(await confirm('Start again from this data?', flags))) failWith('nothing was changed');
 
     const timeline = await recovery.begin(systemRandom, systemClock.wallMs());
     if (json === true) printJson({ event: 'recovered', timeline, backup });

@@ -10,8 +10,8 @@ import { findVolumesDir, hasVolumes } from '../../agent/volumes-dir.js';
 import { openSalvage, type SalvageReport } from '../../manager/bootstrap/salvage.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
-import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
-import { formatCount, print, printJson, printStderr } from '../../terminal/output.js';
+import { UsageError } from '../../terminal/exit.js';
+import { failWith, formatCount, printResult, printStderr } from '../../terminal/output.js';
 import { confirm } from '../lib/confirm.js';
 
 /**
@@ -23,18 +23,14 @@ const AGENT_FILES = ['worker.json', 'token', 'address', 'logs'];
 export async function salvage(
   dataDir: string,
   target: string,
-  { yes, json }: { readonly yes?: boolean; readonly json?: boolean },
+  flags: { readonly yes?: boolean; readonly json?: boolean },
 ): Promise<void> {
   if (existsSync(target) && !readdirSync(target).every(isIgnored))
     throw new UsageError(`--salvage-to ${target}: give a new or empty directory`);
 
   const { report, save } = await openSalvage(dataDir);
-  if (json === true) printJson({ event: 'salvageable', ...report });
-  else print(formatReport(report, dataDir));
-  if (yes !== true && !(await confirm(`Save this into ${target}?`))) {
-    printStderr('nothing was changed');
-    throw new ExitError(EXIT.failed);
-  }
+  printResult(flags, { event: 'salvageable', ...report }, formatReport(report, dataDir));
+  if (!(await confirm(`Save this into ${target}?`, flags))) failWith('nothing was changed');
 
   const { directory, timeline } = await save({
     directory: target,
@@ -46,7 +42,6 @@ export async function salvage(
 
   const volumesDir = findVolumesDir(dataDir);
   const volumes = hasVolumes(volumesDir) ? volumesDir : null;
-  if (json === true) return printJson({ event: 'salvaged', timeline, data: directory, volumes });
 
   const role = isAgent ? 'agent' : 'manager';
   const volumesFlag = volumes === null ? '' : ` --volumes ${volumes}`;
@@ -61,7 +56,7 @@ export async function salvage(
   lines.push(
     'Finished tasks may be pending again, so no task is started before you run: quorate resume',
   );
-  print(lines.join('\n'));
+  printResult(flags, { event: 'salvaged', timeline, data: directory, volumes }, lines.join('\n'));
 }
 
 function copyAgentFiles(from: string, to: string): void {

@@ -12,7 +12,7 @@ import {
   formatErrorMessage,
   toErrorCode,
 } from '../../terminal/exit.js';
-import { print, printJson, printStderr } from '../../terminal/output.js';
+import { failWith, print, printJson } from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -103,8 +103,7 @@ async function failWithoutAnswer(
 }
 
 function failWithoutLeader(message: string): never {
-  printStderr(formatErrorMessage('noLeader', message));
-  throw new ExitError(EXIT.unreachable);
+  failWith(formatErrorMessage('noLeader', message), EXIT.unreachable);
 }
 
 /** Asks the known managers, and then the others that they name. */

@@ -1,8 +1,9 @@
 import { createInterface } from 'node:readline/promises';
 import { printStderr } from '../../terminal/output.js';
 
-/** Asks a question on the terminal. Returns false without a terminal. */
-export async function confirm(question: string): Promise<boolean> {
+/** Asks a question on the terminal, unless the user gave --yes. Returns false without a terminal. */
+export async function confirm(question: string, { yes }: { yes?: boolean }): Promise<boolean> {
+  if (yes === true) return true;
   if (!process.stdin.isTTY) {
     printStderr('there is no terminal to ask on: confirm with --yes');
     return false;

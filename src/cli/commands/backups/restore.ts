@@ -209,18 +209,17 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
  */
 async function findCasOrConfirmLoss(
   { backup: { header }, hasKey }: PreparedRestore,
-  { dataDir, yes }: Flags,
+  flags: Flags,
 ): Promise<readonly CertificateAuthority[] | null> {
-  const storedCas = readStoredCas(header, dataDir);
+  const storedCas = readStoredCas(header, flags.dataDir);
   if (!header.tls) return storedCas;
   if (storedCas !== null) {
-    printStderr(`The cluster keeps the CA that is in ${dataDir}.`);
+    printStderr(`The cluster keeps the CA that is in ${flags.dataDir}.`);
     return storedCas;
   }
 
   printStderr(formatMissingCaWarning(header, hasKey));
-  const isAgreed = yes === true || (await confirm('Continue without it?'));
-  if (!isAgreed) throw new ExitError(EXIT.failed);
+  if (!(await confirm('Continue without it?', flags))) throw new ExitError(EXIT.failed);
   return null;
 }
 

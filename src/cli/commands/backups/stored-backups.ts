@@ -14,11 +14,11 @@ import { pluralize } from '../../../model/text/counts.js';
 import { formatAge } from '../../../protocol/text/volumes.js';
 import { EXIT, ExitError } from '../../../terminal/exit.js';
 import {
+  failWith,
   formatBytes,
   formatTime,
   printList,
   printResult,
-  printStderr,
 } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
 import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.js';
@@ -156,7 +156,7 @@ export const deleteCommand = (): Command =>
       withCatalog(flags, async (catalog) => {
         const refs = [...new Set(ids)].map((id) => chooseBackup(catalog.refs, { id }));
         const question = `${refs.map(formatSummary).join('\n')}\nDelete ${pluralize(refs.length, 'backup')} for good?`;
-        if (flags.yes !== true && !(await confirm(question))) throw new ExitError(EXIT.failed);
+        if (!(await confirm(question, flags))) throw new ExitError(EXIT.failed);
         for (const ref of refs) {
           await catalog.delete(ref);
           printResult(flags, { id: ref.id }, `${ref.id} is deleted`);
@@ -201,10 +201,9 @@ async function requireVolumeBackups(catalog: Catalog, flags: ChoiceFlags): Promi
   const declared = await catalog.listDeclaredVolumes(newestState);
   const missing = declared.filter((name) => !saved.has(name));
   if (missing.length === 0) return;
-  printStderr(
+  failWith(
     `error: the store has no backup of these volumes, although their files declare backups: ${sanitize(missing.join(', '))}. To make a backup now, or to see why that fails, run quorate volumes backup NAME`,
   );
-  throw new ExitError(EXIT.failed);
 }
 
 /**

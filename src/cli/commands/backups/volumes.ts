@@ -101,7 +101,7 @@ async function restore(client: Client, name: string, flags: RestoreFlags): Promi
   const skipCheck = (flags.skipCheck ?? []).map((volume) => findPlanned(plan, volume));
 
   for (const line of describeRestorePlan(plan, clusterNowMs())) printStderr(sanitize(line));
-  const isAgreed = plan.isTest || flags.yes || (await confirm('Restore?'));
+  const isAgreed = plan.isTest || (await confirm('Restore?', flags));
   if (!isAgreed) throw new ExitError(EXIT.failed);
 
   const following = new AbortController();

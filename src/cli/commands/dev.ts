@@ -120,13 +120,13 @@ async function runUntilStopped(flags: Flags): Promise<void> {
   const workers = parseInteger(flags.workers, '--workers', 0, 100);
   const port = parseInteger(flags.port, '--port', 1024, 64_000);
 
-  const data = await openDataDirectory(flags, Number(flags.managers));
+  const directory = await openDataDirectory(flags, Number(flags.managers));
   // The directory is removed in an exit handler, because a second signal ends the process at
   // once, without running the code below.
-  if (data.temporary)
-    process.once('exit', () => rmSync(data.path, { recursive: true, force: true, maxRetries: 3 }));
+  if (flags.dataDir === undefined)
+    process.once('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }));
 
-  const dev = new DevCluster(flags, data.path);
+  const dev = new DevCluster(flags, directory);
   let code: number = EXIT.ok;
   try {
     // Waits for a signal, which may arrive during the start. Rejects if the start fails.
@@ -149,14 +149,10 @@ async function runUntilStopped(flags: Flags): Promise<void> {
  * Creates or opens the data directory. Throws StorageError storageOpenFailed if that fails, or a
  * UsageError if the directory belongs to a cluster with another number of managers.
  */
-async function openDataDirectory(
-  flags: Flags,
-  managers: number,
-): Promise<{ readonly path: string; readonly temporary: boolean }> {
+async function openDataDirectory(flags: Flags, managers: number): Promise<string> {
   const path = flags.dataDir === undefined ? tmpdir() : resolve(flags.dataDir);
   try {
-    if (flags.dataDir === undefined)
-      return { path: mkdtempSync(join(path, 'quorate-dev-')), temporary: true };
+    if (flags.dataDir === undefined) return mkdtempSync(join(path, 'quorate-dev-'));
 
     await createDirectory(path);
     const file = join(path, 'dev.json');
@@ -171,7 +167,7 @@ async function openDataDirectory(
       );
 
     if (!existsSync(file)) replaceFileSync(file, `${JSON.stringify({ managers })}\n`);
-    return { path, temporary: false };
+    return path;
   } catch (error) {
     throw error instanceof UsageError ? error : openFailed(path, error);
   }

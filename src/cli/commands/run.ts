@@ -7,6 +7,7 @@
 
 import { constants } from 'node:os';
 import type { Command } from 'commander';
+import { v7 as uuidv7 } from 'uuid';
 import type { Client } from '../../client/client.js';
 import { getSuccessor, mayCancel } from '../../client/tasks/shared-task.js';
 import { QuorateError } from '../../protocol/errors.js';
@@ -22,7 +23,6 @@ import {
 } from '../../terminal/output.js';
 import { formatErrorLine } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { uuidv7 } from '../lib/ids.js';
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.js';
 import { Interruption } from '../lib/tasks/interruption.js';
 import { printStates } from '../lib/tasks/progress.js';

@@ -104,7 +104,10 @@ async function set(
 ): Promise<void> {
   checkArguments(application, name, flags.from, args);
 
-  const { values, expanded } = name ? await readOneValue(name) : readEnvFile(flags.from as string);
+  const expanded = new Set<string>();
+  const values = name
+    ? { [name]: await readSecret(name) }
+    : readEnvFile(flags.from as string, expanded);
 
   await withClient(flags, async (client) => {
     const { secrets, changed, warnings } = await client.secrets.set(application, values);
@@ -128,27 +131,17 @@ async function set(
   });
 }
 
-interface NewSecrets {
-  readonly values: Record<string, string>;
-  /** The names of the secrets in whose values a `$` was expanded. */
-  readonly expanded: ReadonlySet<string>;
-}
-
-async function readOneValue(name: string): Promise<NewSecrets> {
-  return { values: { [name]: await readSecret(name) }, expanded: new Set() };
-}
-
-function readEnvFile(path: string): NewSecrets {
+/** Adds to `expanded` the names of the secrets in whose values a `$` was expanded. */
+function readEnvFile(path: string, expanded: Set<string>): Record<string, string> {
   try {
     const bytes = readFileSync(path === '-' ? 0 : path);
     // Decoding would replace invalid bytes, and nobody would notice, because a secret is never
     // shown.
     if (!isUtf8(bytes)) throw new Error('it is not UTF-8: convert it');
 
-    const expanded = new Set<string>();
     const values = parseEnvFile(bytes.toString(), process.env, (name) => expanded.add(name));
     if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');
-    return { values, expanded };
+    return values;
   } catch (error) {
     throw new UsageError(`--from ${path}: ${(error as Error).message}`);
   }

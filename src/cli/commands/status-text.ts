@@ -1,10 +1,11 @@
 /** The text that `quorate status` prints for people. */
 import { type Alert, getRunbookPath } from '../../model/alert.js';
+import { TASK_STATES } from '../../model/task.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import type { ManagerView } from '../../protocol/schemas/managers.js';
 import { formatFailureTolerance, formatManagerRole } from '../../protocol/text/managers.js';
 import { colorize, colorizeState, formatCount, formatMemory } from '../../terminal/output.js';
-import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/text/describe.js';
+import { formatAlert } from '../lib/text/describe.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
 import { formatLastBackup } from './backups/text.js';
 import { formatClusterVersion } from './upgrade.js';
@@ -39,8 +40,8 @@ export function formatStatus(
       ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
       ['leader', leader],
       tolerance !== undefined && ['quorum', formatFailureTolerance(tolerance)],
-      ['tasks', formatTaskCounts(best.tasks)],
-      ['nodes', formatNodeCounts(best.nodes)],
+      ['tasks', formatCounts(TASK_STATES, best.tasks)],
+      ['nodes', formatCounts(['ready', 'draining', 'lost'], best.nodes)],
       best.backupStore != null && ['backup', formatLastBackup(best.backupStore)],
       ['version', formatReleases(best, statuses)],
       ['upgrade', formatClusterVersion(best.clusterVersion)],
@@ -97,3 +98,9 @@ function formatReleases({ version }: ClusterView, statuses: readonly ManagerStat
     ? version
     : [...releases].map(([release, names]) => `${release} (${names.join(', ')})`).join(', ');
 }
+
+const formatCounts = <State extends string>(
+  states: readonly State[],
+  counts: Record<State, number>,
+): string =>
+  states.map((state) => `${formatCount(counts[state])} ${colorizeState(state)}`).join(', ');

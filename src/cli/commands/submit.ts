@@ -1,6 +1,7 @@
 /** `quorate submit` submits one task, one workflow, or a file with many tasks. */
 
 import type { Command } from 'commander';
+import { v7 as uuidv7 } from 'uuid';
 import type { Client } from '../../client/client.js';
 import { TasksRejectedError } from '../../client/errors.js';
 import { pluralize } from '../../model/text/counts.js';
@@ -27,7 +28,6 @@ import {
   forEachConcurrently,
   withClient,
 } from '../lib/command.js';
-import { uuidv7 } from '../lib/ids.js';
 import {
   addTaskOptions,
   buildTaskRequest,

@@ -217,7 +217,11 @@ function parseRun(
   return { type: 'exec', argv, ...commandDefaults(flags) };
 }
 
-/** Builds a task from its flags and arguments. Calls `newId` only if there is no --id. */
+/**
+ * Builds a task from its flags and arguments. Calls `newId` only if there is no --id. The id is
+ * chosen before the first try, so a repeated submit is safe, and a person can look for the task if
+ * the response is lost.
+ */
 export const buildTaskRequest = (
   flags: TaskFlags,
   argv: readonly string[],

@@ -1,5 +1,6 @@
 /** Reads the file of `quorate submit --file`, which has one task in JSON on each line. */
 import { createReadStream } from 'node:fs';
+import { v7 as uuidv7 } from 'uuid';
 import { expandTask, isFields } from '../../../client/short-forms.js';
 import { HIDDEN } from '../../../model/access/credentials.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
@@ -9,7 +10,6 @@ import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { parseId } from '../flags/parse.js';
-import { uuidv7 } from '../ids.js';
 import { type CommandDefaults, withCommandDefaults } from './flags.js';
 
 export type IdentifiedRequest = TaskRequest & { id: string };

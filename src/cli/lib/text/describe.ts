@@ -10,7 +10,6 @@ import { formatPreemptor } from '../../../model/tasks/preemption.js';
 import { pluralize } from '../../../model/text/counts.js';
 import type { WallTime } from '../../../model/time.js';
 import { stringifyJson } from '../../../model/util/json-numbers.js';
-import type { ClusterView } from '../../../protocol/schemas/cluster.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { formatRun as formatRawRun } from '../../../protocol/text/run.js';
@@ -353,17 +352,6 @@ export const formatLabels = (labels: NodeView['labels']): string =>
   Object.entries(labels)
     .map(([label, value]) => sanitize(`${label}=${value}`))
     .join(' ') || '-';
-
-export function formatTaskCounts(tasks: ClusterView['tasks']): string {
-  const order = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
-  return order.map((state) => `${formatCount(tasks[state])} ${colorizeState(state)}`).join(', ');
-}
-
-export function formatNodeCounts(nodes: ClusterView['nodes']): string {
-  return (['ready', 'draining', 'lost'] as const)
-    .map((state) => `${formatCount(nodes[state])} ${colorizeState(state)}`)
-    .join(', ');
-}
 
 /** Formats an alert for a terminal. Its text can quote the output of a service. */
 export function formatAlert({ level, code, text }: Alert): string {

@@ -4,7 +4,7 @@ import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
 import { takesStamp, toStampHeaders } from '../protocol/late-write-headers.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
-import { forgetLogin, getLoginHeaders, storeLogin } from './stored-login.js';
+import { loginHeader } from '../protocol/token.js';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
 export class ApiError extends Error {
@@ -139,7 +139,7 @@ export function uniqueById<Item extends { readonly id: string }>(items: readonly
 export async function logIn(authorization: string): Promise<void> {
   const { method, path } = routes.createLogin;
   const login = await request(method, path, undefined, { authorization });
-  storeLogin((login as ResponseOf<'createLogin'>).credential);
+  localStorage.setItem(STORAGE_KEY, (login as ResponseOf<'createLogin'>).credential);
 }
 
 /** Resolves once the login is invalid. */
@@ -148,7 +148,7 @@ export async function logOut(): Promise<void> {
     const hasEnded = error.code === 'tokenInvalid' || error.code === 'tokenMissing';
     if (!hasEnded) throw error;
   });
-  forgetLogin();
+  localStorage.removeItem(STORAGE_KEY);
 }
 
 async function request(
@@ -187,4 +187,21 @@ async function request(
   // Only an error about one field of the request has a `reason`.
   if (reason === undefined) throw new ApiError(code, detail);
   throw new ApiError(code, formatFieldProblem({ path, reason }), { path, reason });
+}
+
+/**
+ * The credential of a login is kept in localStorage, which belongs to one origin. A cookie would
+ * also be sent to every other port of the host.
+ */
+const STORAGE_KEY = 'quorate-login';
+
+/** The header that carries this browser's login, if it has one. */
+export function getLoginHeaders(): Record<string, string> {
+  try {
+    const credential = localStorage.getItem(STORAGE_KEY);
+    return credential === null ? {} : { authorization: loginHeader(credential) };
+  } catch {
+    // The browser blocks localStorage. The dashboard still works if the cluster needs no tokens.
+    return {};
+  }
 }

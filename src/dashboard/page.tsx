@@ -1,7 +1,6 @@
 import type { FunctionComponent } from 'preact';
 import { inScope, toScope } from '../model/access/scope.js';
 import { PAGES, type PagePath } from '../protocol/dashboard-pages.js';
-import { OutOfScope } from './components/out-of-scope.js';
 import { linkTo } from './router.js';
 import type { DetailProps, ViewProps } from './view-props.js';
 import { Failures } from './views/failures.js';
@@ -58,3 +57,23 @@ export function Page({ path, ...props }: ViewProps & { readonly path: readonly s
     </>
   );
 }
+
+/** Stands in for a page that a token limited to queues cannot use. */
+const OutOfScope = ({
+  title,
+  scope,
+  what,
+}: {
+  readonly title: string;
+  readonly scope: readonly string[];
+  /** Ends the sentence "It cannot see". */
+  readonly what: string;
+}) => (
+  <>
+    <h1>{title}</h1>
+    <p>
+      Your token is limited to the {scope.length === 1 ? 'queue' : 'queues'} {scope.join(', ')}. It
+      cannot see {what}. <a href={linkTo(['queues'])}>Show your queues</a>
+    </p>
+  </>
+);

@@ -118,3 +118,8 @@ export const Tabs = ({ tabs, ...attributes }: ComponentProps<'nav'> & { readonly
     ))}
   </nav>
 );
+
+/** A bar that is filled to a percentage. Screen readers skip it, so show the number beside it. */
+export const Meter = ({ percent }: { readonly percent: number }) => (
+  <span class="meter" aria-hidden="true" style={{ '--filled': `${Math.min(100, percent)}%` }} />
+);

@@ -1,19 +1,14 @@
-export type Figure<Value> = readonly [name: string, note: string, value: Value, link?: string];
-
-interface Props<Value> {
-  readonly rows: readonly Figure<Value>[];
-  readonly format?: (value: Value) => string;
-}
+export type Figure = readonly [name: string, note: string, value: string, link?: string];
 
 /** The main numbers of a page. */
-export const FigureList = <Value,>({ rows, format = String }: Props<Value>) => (
+export const FigureList = ({ rows }: { readonly rows: readonly Figure[] }) => (
   <dl class="figures">
     {rows.map(([name, note, value, link]) => (
       <div key={name}>
         <dt>
           {name} <small>{note}</small>
         </dt>
-        <dd>{link === undefined ? format(value) : <a href={link}>{format(value)}</a>}</dd>
+        <dd>{link === undefined ? value : <a href={link}>{value}</a>}</dd>
       </div>
     ))}
   </dl>

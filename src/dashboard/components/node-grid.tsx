@@ -4,8 +4,7 @@ import { pluralize } from '../../model/text/counts.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
-import { State } from './common.js';
-import { Meter } from './meter.js';
+import { Meter, State } from './common.js';
 
 interface Tile {
   readonly id: string;

@@ -4,9 +4,8 @@ import type { QueryOf } from '../../protocol/http.js';
 import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
 import { useQuery } from '../hooks.js';
 import { duration, formatCores, memory } from '../text.js';
-import { Section } from './common.js';
+import { Meter, Section } from './common.js';
 import { FactList } from './fact-list.js';
-import { Meter } from './meter.js';
 import type { Column } from './table.js';
 
 const POLL_MS = 3000;

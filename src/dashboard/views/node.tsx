@@ -1,7 +1,6 @@
 import type { NodeView } from '../../protocol/schemas/nodes.js';
-import { Ago, ErrorMessage, Section } from '../components/common.js';
+import { Ago, ErrorMessage, Meter, Section } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
-import { Meter } from '../components/meter.js';
 import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { can } from '../rights.js';

@@ -119,10 +119,10 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
   };
   // A condition says why a task waits. Each figure is a name, a note, a value and a link.
   const waiting = CONDITIONS.map(
-    (condition): Figure<number> => [
+    (condition): Figure => [
       capitalize(condition),
       notes[condition],
-      countConditions(queues)[condition],
+      count(countConditions(queues)[condition]),
       linkTo(['tasks'], toListFilter(condition)),
     ],
   );
@@ -132,13 +132,13 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
     finished.completeSince > finished.startAt
       ? `since ${formatTime(finished.completeSince)}`
       : 'in the last hour';
-  const rows: Figure<number>[] = [
-    ['Running', 'now', running + assigned, tasksIn('running')],
+  const rows: Figure[] = [
+    ['Running', 'now', count(running + assigned), tasksIn('running')],
     ...waiting,
-    ['Succeeded', hour, sumOf(finished.succeeded), tasksIn('succeeded')],
-    ['Failed', hour, sumOf(finished.failed), linkTo(['failures'], { since: '1h' })],
+    ['Succeeded', hour, count(sumOf(finished.succeeded)), tasksIn('succeeded')],
+    ['Failed', hour, count(sumOf(finished.failed)), linkTo(['failures'], { since: '1h' })],
   ];
-  return <FigureList rows={rows} format={count} />;
+  return <FigureList rows={rows} />;
 }
 
 function UrgentQueues({ overview, role, scope, refreshOverview }: ViewProps) {

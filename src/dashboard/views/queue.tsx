@@ -80,7 +80,7 @@ function Figures({ queue }: { readonly queue: QueueView }) {
   const due = linkTo(['tasks'], { queue: name, state: 'backlog' });
   const failures = linkTo(['failures'], { queue: name });
 
-  const rows: Figure<string>[] = [
+  const rows: Figure[] = [
     ['Running', 'or assigned to a node', count(countRunning(queue)), running],
     ['Backlog', 'due, not started', count(backlog), due],
     [

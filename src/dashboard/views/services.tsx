@@ -5,7 +5,7 @@ import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage, PageLink, State } from '../components/common.js';
 import { Field } from '../components/form.js';
 import { Deployments } from '../components/services/deployments.js';
-import { describeRollout } from '../components/services/status.js';
+import { describeRollout } from '../components/services/rollout.js';
 import { byApplication, type Column, Table } from '../components/table.js';
 import { usageColumns, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';

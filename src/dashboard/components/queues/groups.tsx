@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import type { GroupOrder, GroupView, QueueView } from '../../../protocol/schemas/queues.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo, navigate, type Query } from '../../router.js';
-import { clusterNow, count, duration } from '../../text.js';
+import { capitalize, clusterNow, count, duration } from '../../text.js';
 import { ErrorMessage, Section, Tabs, TaskLink } from '../common.js';
 import { Form } from '../form.js';
 import { type Column, Table } from '../table.js';
@@ -118,19 +118,15 @@ export function Groups({
 function listColumns(queue: string): Column<GroupView>[] {
   const linkToTasks = ({ name }: GroupView, filter: Query): string =>
     linkTo(['tasks'], { queue, group: name, ...filter });
-  const countColumn = (
-    title: string,
-    field: 'running' | 'backlog' | 'retrying',
-    filter: Query,
-  ): Column<GroupView> => ({
-    title,
+  const countColumn = (state: 'running' | 'backlog' | 'retrying'): Column<GroupView> => ({
+    title: capitalize(state),
     class: 'number',
     isLabelled: true,
     cell: (group) =>
-      group[field] === 0 ? (
+      group[state] === 0 ? (
         <span class="quiet">0</span>
       ) : (
-        <a href={linkToTasks(group, filter)}>{count(group[field])}</a>
+        <a href={linkToTasks(group, { state })}>{count(group[state])}</a>
       ),
   });
 
@@ -139,9 +135,9 @@ function listColumns(queue: string): Column<GroupView>[] {
       title: 'Group',
       cell: (group) => <a href={linkToTasks(group, {})}>{group.name || '(no group)'}</a>,
     },
-    countColumn('Running', 'running', { state: 'running' }),
-    countColumn('Backlog', 'backlog', { state: 'backlog' }),
-    countColumn('Retrying', 'retrying', { state: 'retrying' }),
+    countColumn('running'),
+    countColumn('backlog'),
+    countColumn('retrying'),
     {
       title: 'Longest wait',
       class: 'number',

@@ -1,13 +1,12 @@
 import { isPreflightId } from '../../../model/tasks/kind.js';
 import { pluralize } from '../../../model/text/counts.js';
-import type { ServiceView } from '../../../protocol/schemas/services.js';
+import type { ServiceSummary, ServiceView } from '../../../protocol/schemas/services.js';
 import { describeProbationWait } from '../../../protocol/text/probation.js';
 import { linkTo } from '../../router.js';
 import { count, stripColours } from '../../text.js';
 import { Ago, TaskLink } from '../common.js';
 import { ErrorView } from '../error-view.js';
 import { Progress } from '../workflows/progress.js';
-import { describeRollout } from './status.js';
 
 const isRollingOut = ({ rollout }: ServiceView): boolean =>
   rollout.state === 'progressing' || rollout.state === 'rollingBack';
@@ -130,3 +129,18 @@ const Output = ({ text }: { readonly text: string }) =>
       <pre tabIndex={0}>{stripColours(text).trimEnd()}</pre>
     </figure>
   );
+
+/** The latest rollout in a few words. */
+export function describeRollout({ rollout, version, blocked, held }: ServiceSummary): string {
+  // `blocked` says why the rollout makes no progress. That is expected while the version is `held`,
+  // for example until its dependencies are ready.
+  const obstructed = held ? 'Waiting to roll out' : 'Stuck rolling out';
+  const failed = `Version ${rollout.failure?.version ?? version} failed`;
+  return {
+    progressing: `${blocked === null ? 'Rolling out' : obstructed} version ${version}`,
+    complete: `Version ${version} is rolled out`,
+    rollingBack: `${failed}, rolling back to version ${version}`,
+    rolledBack: `${failed} and was rolled back`,
+    failed: `${failed}, and cannot be rolled back`,
+  }[rollout.state];
+}

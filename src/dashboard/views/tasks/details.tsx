@@ -1,7 +1,7 @@
 /** The Details section of a task's page: what the task belongs to, its times and its options. */
 import type { ComponentChildren } from 'preact';
 import { formatOtherOptions } from '../../../model/options/task.js';
-import type { Condition } from '../../../model/task.js';
+import { type Condition, handlerOf } from '../../../model/task.js';
 import { formatPreemptor } from '../../../model/tasks/preemption.js';
 import { pluralize } from '../../../model/text/counts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
@@ -9,7 +9,7 @@ import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
 import { linkTo } from '../../router.js';
 import { capitalize, count, duration, formatCores, formatDateTime, memory } from '../../text.js';
-import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
+import { dueAt, isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
 
 const MAX_DEPENDENCIES_SHOWN = 20;
@@ -44,7 +44,7 @@ function linkToPreemptor({ by }: NonNullable<TaskView['preemption']>) {
 
 function getLinks(task: TaskView) {
   const { queue, group, unique, labels, dependsOn = [] } = task;
-  const handler = handlerOf(task) ?? '';
+  const handler = handlerOf(runOf(task)) ?? '';
   const ofKind = task.kind === 'job' ? {} : { kind: task.kind };
   const hidden = dependsOn.length - MAX_DEPENDENCIES_SHOWN;
 

@@ -8,11 +8,6 @@ import { capitalize, clusterNow, duration } from '../../text.js';
 
 export const runOf = ({ run }: { readonly run: unknown }) => run as Run | WorkflowRun;
 
-export function handlerOf(task: TaskView): string | null {
-  const run = runOf(task);
-  return run.type === 'handler' ? run.name : null;
-}
-
 /** Whether the task stands for a workflow or an array. */
 export const isWorkflow = ({ kind }: TaskView): boolean => kind === 'workflow';
 

@@ -4,6 +4,7 @@
  */
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { UNDO_LABELS } from '../../../model/steps/undo.js';
+import { TASK_STATES } from '../../../model/task.js';
 import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.js';
 import { getSelectedKind, type KindFilter } from '../../../model/tasks/kind.js';
 import { type Tab, Tabs } from '../../components/common.js';
@@ -11,7 +12,7 @@ import { Choice, Field, Form } from '../../components/form.js';
 import { formatReason, toListFilter } from '../../conditions.js';
 import { linkTo, navigate } from '../../router.js';
 import { capitalize, count } from '../../text.js';
-import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
+import { FILTER_TITLES, type Filter, type FilterName, parseDate } from './filter.js';
 import type { CountTasks } from './total.js';
 
 /** The title of each value of `pendingReason`, in the order of their conditions. */
@@ -97,7 +98,7 @@ const STATE_TITLES = {
   delayed: 'delayed',
   backlog: 'backlog',
   ...PENDING_TITLES,
-  ...Object.fromEntries(STATES.map((state) => [state, state])),
+  ...Object.fromEntries(TASK_STATES.map((state) => [state, state])),
   pending: 'pending, for any reason',
 };
 

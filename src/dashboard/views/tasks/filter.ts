@@ -3,6 +3,7 @@
 import { isId } from '../../../model/ids.js';
 import { PENDING_REASONS } from '../../../model/queue.js';
 import { UNDO_STATES } from '../../../model/steps/undo.js';
+import { TASK_STATES } from '../../../model/task.js';
 import { CONDITIONS, isCondition } from '../../../model/tasks/condition.js';
 import { isFingerprint } from '../../../model/tasks/error-groups.js';
 import { KIND_FILTERS } from '../../../model/tasks/kind.js';
@@ -32,8 +33,6 @@ export const FILTER_TITLES = {
 } as const;
 export type FilterName = keyof typeof FILTER_TITLES;
 export type Filter = { readonly [Name in FilterName]?: string };
-
-export const STATES = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'];
 
 /** Returns the filter of an address. It may be invalid: see `findFilterError`. */
 export function readFilter({ cursor: _, ...query }: Query): Filter {
@@ -95,7 +94,7 @@ const TIME: Rule = [
 const RULES: { readonly [Name in FilterName]: Rule } = {
   kind: oneOf(KIND_FILTERS),
   serviceId: NAME,
-  state: oneOf([...STATES, ...CONDITIONS]),
+  state: oneOf([...TASK_STATES, ...CONDITIONS]),
   pendingReason: oneOf(PENDING_REASONS),
   text: atMost(256),
   queue: NAME,

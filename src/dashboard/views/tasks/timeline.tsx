@@ -15,7 +15,7 @@ import type { Caller } from '../../rights.js';
 import { clusterNow, formatDateTime } from '../../text.js';
 import { describeDenial } from './actions.js';
 import { listAttemptRows, mayLackRuns } from './attempts.js';
-import { handlerOf } from './facts.js';
+import { runOf } from './facts.js';
 import { toStepRow } from './steps.js';
 import { OpenWaits } from './waits.js';
 
@@ -34,7 +34,7 @@ export function Timeline({
 }) {
   // Without a cursor, the latest page of steps is read.
   const [cursor, setCursor] = useState<string>();
-  const mayHaveSteps = exists && handlerOf(task) !== null;
+  const mayHaveSteps = exists && runOf(task).type === 'handler';
   const input = { params: { id: task.id }, query: { limit: PAGE_SIZE, cursor } };
   const { response, refresh } = useQuery('listCheckpoints', mayHaveSteps ? input : null, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);

@@ -19,14 +19,7 @@ import { parseToken, SECRET_LENGTH } from '../protocol/token.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
 import { readContexts } from '../terminal/contexts.js';
-import {
-  EXIT,
-  ExitError,
-  formatError,
-  formatErrorMessage,
-  invalidConfig,
-  UsageError,
-} from '../terminal/exit.js';
+import { formatError, formatErrorMessage, invalidConfig, UsageError } from '../terminal/exit.js';
 import { formatTime, print, printStderr } from '../terminal/output.js';
 import { saveLogin } from '../terminal/ssh-tunnel.js';
 import { ClusterApi } from './api.js';
@@ -37,7 +30,7 @@ import { Restore, type RestoreOptions } from './backups/restore.js';
 import { LostVolumes } from './backups/volumes.js';
 import { hashFile } from './cache.js';
 import type { ClusterFile, Machine } from './cluster-file.js';
-import { refuseIfAny } from './errors.js';
+import { failIfAny, refuseIfAny } from './errors.js';
 import { runsManager, runsWorker } from './layout.js';
 import { ClusterLock } from './lock.js';
 import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './machines/disks.js';
@@ -365,11 +358,6 @@ async function finishDryRun(
       : 'This was a dry run, so nothing was changed.',
   );
   failIfAny(plan.skipped.map((text) => formatErrorMessage('machineFailed', text)));
-}
-
-function failIfAny(errors: readonly string[]): void {
-  for (const error of errors) printStderr(error);
-  if (errors.length > 0) throw new ExitError(EXIT.failed);
 }
 
 /** Ends a run whose steps are done: sets the store, logs the user in, and reports all failures. */

@@ -20,8 +20,11 @@ export class ConnectionLost extends InstallError {
   }
 }
 
-/** Prints all reasons, and ends the command if there is any. */
-export function refuseIfAny(reasons: readonly string[]): void {
-  for (const reason of reasons) printStderr(formatErrorMessage('planRefused', reason));
-  if (reasons.length > 0) throw new ExitError(EXIT.failed);
+/** Prints all errors, and ends the command if there is any. */
+export function failIfAny(errors: readonly string[]): void {
+  for (const error of errors) printStderr(error);
+  if (errors.length > 0) throw new ExitError(EXIT.failed);
 }
+
+export const refuseIfAny = (reasons: readonly string[]): void =>
+  failIfAny(reasons.map((reason) => formatErrorMessage('planRefused', reason)));

@@ -12,7 +12,7 @@ import { createHolder } from './apply.js';
 import { hashFile } from './cache.js';
 import type { ClusterFile, Machine } from './cluster-file.js';
 import { InstallError, refuseIfAny } from './errors.js';
-import { API_PORT, runsManager } from './layout.js';
+import { API_PORT, JOIN_ROLES, runsManager } from './layout.js';
 import { ClusterLock } from './lock.js';
 import { checkReplacedDisks, describeMissingDisk } from './machines/disks.js';
 import { GiveUp, report, waitForUnit } from './machines/health.js';
@@ -179,19 +179,11 @@ function checkUpdate(machine: Reached, { token }: InstallOptions): string[] {
     : [`${name} belongs to another cluster than the token does.`];
 }
 
-/** For each role of a machine, the roles of the tokens with which the machine can join. */
-const JOIN_TOKEN_ROLES = {
-  agent: ['admin'],
-  manager: ['manager', 'admin'],
-  worker: ['worker', 'admin'],
-};
-
 function checkJoin({ name, role }: Reached, { token }: InstallOptions): string[] {
-  const roles = JOIN_TOKEN_ROLES[role];
   const tokenRole = parseToken(token ?? '')?.role;
-  if (tokenRole !== undefined && roles.includes(tokenRole)) return [];
+  if (tokenRole === JOIN_ROLES[role] || tokenRole === 'admin') return [];
   return [
-    `${name} is empty. To join a cluster, give --token-file with a token of the role ${roles[0]}. To create a new cluster, give --create.`,
+    `${name} is empty. To join a cluster, give --token-file with a token of the role ${JOIN_ROLES[role]}. To create a new cluster, give --create.`,
   ];
 }
 

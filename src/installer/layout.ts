@@ -6,6 +6,9 @@ export type Role = (typeof ROLES)[number];
 export const runsManager = ({ role }: { readonly role: Role }): boolean => role !== 'worker';
 export const runsWorker = ({ role }: { readonly role: Role }): boolean => role !== 'manager';
 
+/** For each role of a machine, the lowest role of a token with which the machine can join. */
+export const JOIN_ROLES = { agent: 'admin', manager: 'manager', worker: 'worker' } as const;
+
 export const API_PORT = 7101;
 export const PEER_PORT = 7201;
 export const METRICS_PORT = 9464;

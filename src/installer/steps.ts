@@ -21,7 +21,7 @@ import { type ClusterApi, ignore } from './api.js';
 import type { Restore } from './backups/restore.js';
 import type { ClusterFile } from './cluster-file.js';
 import { InstallError, refuseIfAny } from './errors.js';
-import { runsManager, runsWorker } from './layout.js';
+import { JOIN_ROLES, runsManager, runsWorker } from './layout.js';
 import type { ClusterLock } from './lock.js';
 import { report, waitFor, waitForUnit } from './machines/health.js';
 import type { Host } from './machines/host.js';
@@ -56,7 +56,6 @@ import type { Release } from './release.js';
 import { hasMoved } from './settings.js';
 
 const JOIN_TOKEN_TTL = '10m';
-const JOIN_ROLES = { agent: 'admin', manager: 'manager', worker: 'worker' } as const;
 const MACHINES_AT_ONCE = 8;
 const NO_LEADER = 'the cluster has no leader';
 

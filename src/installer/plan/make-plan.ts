@@ -23,6 +23,7 @@
  * manager. No connected manager is restarted while a voter is down and will stay down.
  */
 
+import { groupBy } from '../../model/util/multimap.js';
 import { runsManager } from '../layout.js';
 import { planChanges } from './changes.js';
 import { type ClusterFacts, findNode, findProblem, type Reached } from './facts.js';
@@ -76,14 +77,11 @@ export function makePlan(situation: Situation): Plan {
 
 /** Groups the machines by the id of the cluster that they have joined. */
 function listClusters(members: readonly Reached[], cluster: ClusterFacts): Reached[][] {
-  const groups = new Map<string, Reached[]>();
-  for (const machine of members) {
-    const id = machine.facts.cluster;
-    // After a restore, the workers serve a cluster that has another id than the one they joined.
-    if (id === null || isServingWorker(machine, cluster)) continue;
-    groups.set(id, [...(groups.get(id) ?? []), machine]);
-  }
-  return [...groups.values()];
+  // After a restore, the workers serve a cluster that has another id than the one they joined.
+  const joined = members.filter(
+    (machine) => machine.facts.cluster !== null && !isServingWorker(machine, cluster),
+  );
+  return [...groupBy(joined, ({ facts }) => facts.cluster).values()];
 }
 
 function isServingWorker(machine: Reached, cluster: ClusterFacts): boolean {

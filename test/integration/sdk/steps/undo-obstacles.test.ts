@@ -350,7 +350,7 @@ for (const kind of ['step', 'children'] as const)
     t.same(await stateAfter('10m'), ['failed', 'outstanding']);
 
     await client.retry('main');
-    t.same(await stateAfter('1m'), ['failed', 'done']);
+    t.same(await stateAfter('1m'), ['cancelled', 'done']);
     t.same(log, ['charge', 'ship', '-ship', '-charge']);
   });
 

@@ -257,11 +257,11 @@ function decodeAll(
  * throws InvalidPayloadError only when its field is read, so the other tasks in the response remain
  * usable.
  */
-export function decodeToValues(response: unknown): void {
+export function decodeToValues(response: unknown, parseNumber = toBigInt): void {
   decodeAll(
     response,
     (holder, payload, field) => {
-      holder[field] = decodeValue(payload);
+      holder[field] = decodeValue(payload, parseNumber);
       delete holder.payload;
     },
     (holder, field) =>

@@ -570,3 +570,15 @@ t.test('a caller learns that a manager which hangs up may be full', async (t) =>
   const refused = await openTransport(t).call(address, 'getSettings', leaderInput, PATIENT);
   t.match(refused, { kind: 'unreachable', reason: /may have too many connections$/ });
 });
+
+t.test('parseNumber converts the numbers that a double cannot hold', async (t) => {
+  const task = { result: { payload: '[1,9007199254740993]' } };
+  const { address } = await listen(t, (_, response) => sendJson(response, 200, task));
+  const readValue = async (options: Parameters<typeof openTransport>[1]) => {
+    const called = await openTransport(t, options).call(address, 'getTask', nodeInput, PATIENT);
+    return called.kind === 'ok' && called.response.result?.value;
+  };
+
+  t.same(await readValue({}), [1, 9007199254740993n]);
+  t.same(await readValue({ parseNumber: String }), [1, '9007199254740993']);
+});

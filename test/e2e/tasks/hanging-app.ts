@@ -23,6 +23,16 @@ const handlers = defineHandlers({
     script: typeof process.argv[1],
     isPreloaded: 'preloaded' in globalThis,
   }),
+  /** Lets a module of `--import` finish its setup, and then waits for the end of the thread. */
+  async finishSetup() {
+    const { finishSetup } = globalThis as { finishSetup?: () => void };
+    if (finishSetup !== undefined) await new Promise(finishSetup);
+    return 'done';
+  },
+  async forgetAwait() {
+    void Promise.reject(new Error('not sent'));
+    await new Promise((resolve) => setTimeout(resolve, 1));
+  },
   /** Runs the command, and then fills the heap of its thread. */
   outOfMemory(command: string) {
     execSync(command, { stdio: 'ignore' });

@@ -286,6 +286,23 @@ t.test('threads load the modules of --import, unless such a module fails there',
   }
 });
 
+t.test('new threads skip a module of --import that opens its port late', async (t) => {
+  const code = `new Promise((resolve) => { globalThis.finishSetup = resolve }).then(() => ${OPEN_PORT});
+    if (process.getBuiltinModule("worker_threads").isMainThread) finishSetup()`;
+  const { client, app } = await start(t, withPreload(code), /is registered/);
+
+  t.equal(await client.run('finishSetup', null, { maxAttempts: 2 }), 'done');
+  await app.untilPrinted(/EADDRINUSE.*isMainThread/);
+});
+
+for (const event of ['unhandledRejection', 'uncaughtException'])
+  t.test(`a listener of --import for ${event} does not hide a failure in a thread`, async (t) => {
+    const code = `process.on("${event}", () => process.exit(1))`;
+    const { client } = await start(t, withPreload(code), /is registered/);
+
+    await t.rejects(client.run('forgetAwait', null, { maxAttempts: 1 }), { message: /not sent/ });
+  });
+
 t.test('if the handlers need a module that fails in a thread, both errors are shown', async (t) => {
   const module = join(temporary(t), 'handlers.mjs');
   writeFileSync(module, `preloaded;\nexport { default } from '${pathToFileURL(APP)}';`);

@@ -80,16 +80,22 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
 });
 
 /**
- * A module of `--import` learns that its port is taken only after it has looked up its host. That
- * error must end this thread before the thread is ready, so that the pool can skip the module.
+ * The modules of `--import` are written for the main thread. Their listeners for errors would hide
+ * the failure of a task, or would exit this thread while it runs another task.
+ *
+ * Such a module also learns that its port is taken only after it has looked up its host. That error
+ * must end this thread before the thread is ready, so that the pool can skip the module.
  */
-async function untilPortsAreOpen(): Promise<void> {
+async function settleImports(): Promise<void> {
+  process.removeAllListeners('unhandledRejection');
+  process.removeAllListeners('uncaughtException');
+
   do await sleep(systemClock, 1);
   while (process.getActiveResourcesInfo().includes('GetAddrInfoReqWrap'));
 }
 
 async function serve(): Promise<void> {
-  if (listNodeFlags().includes('--import')) await untilPortsAreOpen();
+  if (listNodeFlags().includes('--import')) await settleImports();
 
   const module = workerData as string;
   await registerTsxInThread(module);

@@ -140,13 +140,18 @@ export class HandlerThreads implements Executor {
         throw message === first ? error : new Error(`${first} (and without --import: ${message})`);
       });
 
-      this.#options.logger.log(
-        'warn',
-        'a module of --import has failed in a thread, so the threads skip all such modules except tsx: let that module check isMainThread',
-        { error: first },
-      );
+      this.#skipImports(first);
       return handlers;
     }
+  }
+
+  #skipImports(error: string | null): void {
+    this.#loadsImports = false;
+    this.#options.logger.log(
+      'warn',
+      'a module of --import has failed in a thread, so the threads skip all such modules except tsx: let that module check isMainThread',
+      { error },
+    );
   }
 
   /** `Executor` requires this method, but attempts are started through their reservations. */
@@ -263,6 +268,9 @@ export class HandlerThreads implements Executor {
         this.#loadLimitMs ??= Math.max(MIN_LOAD_LIMIT_MS, LOAD_LIMIT_FACTOR * neededMs);
         this.#reconcile();
       },
+      onPortInUse: (error) => {
+        if (this.#loadsImports) this.#skipImports(error);
+      },
       onExit: (loadError) => {
         limit?.cancel();
         this.#threads.delete(thread);
@@ -297,6 +305,8 @@ export class HandlerThreads implements Executor {
 
 interface ThreadListener {
   onReady(): void;
+  /** Code outside the attempts has failed to open a port, after the thread had become ready. */
+  onPortInUse(error: string | null): void;
   /** `loadError` is set if the thread has failed before it had loaded the module. */
   onExit(loadError: Error | null): void;
 }
@@ -372,6 +382,7 @@ class HandlerThread {
         this.#onFinished(event.end);
         return;
       case 'broken':
+        if (event.errors[0]?.code === 'EADDRINUSE') this.#listener.onPortInUse(event.error);
         this.#broken ??= event;
         this.end();
     }

@@ -131,21 +131,22 @@ export interface ClusterState {
 }
 
 /** Sums of sizes (sizes.ts). usage.ts compares them with the limits. */
-export interface Usage {
+const createUsage = () => ({
   /** All unfinished tasks with their texts, wherever those are. */
-  taskBytes: number;
+  taskBytes: 0,
   /** The part of `taskBytes` that belongs to services, such as their instances. */
-  serviceTaskBytes: number;
+  serviceTaskBytes: 0,
   /** The part of `taskBytes` that is texts which may leave memory. */
-  droppableBytes: number;
+  droppableBytes: 0,
   /** How many of the tasks with such texts have options of their own. */
-  droppableWithOptions: number;
+  droppableWithOptions: 0,
   /** The payloads and histories of unfinished tasks. */
-  payloadBytes: number;
+  payloadBytes: 0,
   /** The texts that count towards the limit of payloads. */
-  textBytes: number;
-  nodeBytes: number;
-}
+  textBytes: 0,
+  nodeBytes: 0,
+});
+export type Usage = ReturnType<typeof createUsage>;
 
 /** Tokens and CAs. */
 export interface AccessState {
@@ -301,15 +302,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     clockSegments: [],
     version: UNSET_VERSION,
     settings: DEFAULT_SETTINGS,
-    usage: {
-      taskBytes: 0,
-      serviceTaskBytes: 0,
-      droppableBytes: 0,
-      droppableWithOptions: 0,
-      payloadBytes: 0,
-      textBytes: 0,
-      nodeBytes: 0,
-    },
+    usage: createUsage(),
     epoch: epoch(0),
     session: session(0),
     queuedSeq: 0,

@@ -4,19 +4,11 @@ import type { ExecutionOutcome } from '../executors/executor.js';
 import type { Attempt } from './attempt.js';
 
 /** Counters since the worker's start. */
-export interface AttemptStats {
-  started: number;
-  succeeded: number;
-  failed: number;
-  timedOut: number;
-  cancelled: number;
-  released: number;
-  superseded: number;
-}
+export type AttemptStats = AttemptCounts['stats'];
 
 /** Counts how the attempts of a worker end, for `worker.stats` and for the metrics. */
 export class AttemptCounts {
-  readonly stats: AttemptStats = {
+  readonly stats = {
     started: 0,
     succeeded: 0,
     failed: 0,

@@ -5,7 +5,7 @@
  */
 
 import type { Entry, HardState, SnapshotMeta } from '../raft/entry.js';
-import { type LogIndex, logIndex, NO_SERVER, type Term } from '../raft/ids.js';
+import { logIndex, NO_SERVER, type Term } from '../raft/ids.js';
 import { sameConfiguration } from '../raft/membership.js';
 import { type Head, hashMeta } from './head.js';
 import type { StorageBatch } from './storage.js';
@@ -13,20 +13,15 @@ import type { StorageBatch } from './storage.js';
 /**
  * The changes that a batch makes on disk, computed from the head and the batch. All write requests
  * in the batch are merged into one truncation and one run of new entries. So if a later request in
- * the same batch truncates an entry, that entry is never written.
+ * the same batch truncates an entry, that entry is never written. The fields of the head have
+ * their values after the batch.
  */
-export interface WritePlan {
-  readonly hardState: HardState;
-  /** The last compacted entry. The log begins after it. */
-  readonly base: SnapshotMeta;
-  /** The checksum to which the first record after `base` refers. */
-  readonly baseHash: number;
+export interface WritePlan
+  extends Pick<Head, 'hardState' | 'base' | 'baseHash' | 'lastIndex' | 'lastTerm' | 'applied'> {
   /** New log entries, without a gap. */
   readonly entries: readonly Entry[];
   /** The checksum of the record that precedes the first new entry. */
   readonly hashBeforeNew: number;
-  readonly lastIndex: LogIndex;
-  readonly lastTerm: Term;
   /** Truncated records that no new entry overwrites: deleteFrom <= index < deleteTo. */
   readonly deleteFrom: number;
   readonly deleteTo: number;
@@ -35,8 +30,6 @@ export interface WritePlan {
   readonly sweepTo: number;
   /** The staged snapshot that becomes live, or null. */
   readonly snapshot: SnapshotMeta | null;
-  /** The last entry that the stored state includes after the batch. */
-  readonly applied: SnapshotMeta;
   /** False if the batch's state changes belong to the state that the snapshot replaces. */
   readonly includeState: boolean;
 }

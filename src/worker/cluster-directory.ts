@@ -20,11 +20,10 @@ import { isLeaderResponse } from '../client/transport/response.js';
 import { fromProblem, QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
 import type { RequestResult } from '../protocol/transport.js';
-import { type Clock, pause } from '../shared/clock.js';
+import { pause } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
-import type { Logger } from '../shared/logger.js';
 import { listIdentityDirectories, MANAGERS_FILE, toFolder } from './data-dir.js';
-import { readStoredManagers } from './known-managers.js';
+import { type KnownManagersOptions, readStoredManagers } from './known-managers.js';
 import { readMark } from './volumes/metadata-files.js';
 
 const PROBE_TIMEOUT_MS = 5000;
@@ -32,18 +31,13 @@ const RETRY_MS = 500;
 /** The waiting worker repeats its warning after this many rounds, which take at least a minute. */
 const ROUNDS_PER_WARNING = 120;
 
-export interface ClusterSearch {
+export interface ClusterSearch extends Omit<KnownManagersOptions, 'file' | 'given'> {
   readonly dataDir: string;
   /** The name that the worker was given, which is the id of its node unless that is taken. */
   readonly name: string;
   readonly managers: readonly string[];
-  readonly token: string | null;
-  readonly clock: Clock;
-  readonly logger: Logger;
   /** Ends the wait for a manager. */
   readonly signal: AbortSignal;
-  /** Tests replace the request with which an address is asked for its cluster. */
-  readonly probe?: typeof callUnverified<'getLeader'>;
 }
 
 /** An identity of the worker's name, which may belong to any cluster. */

@@ -15,8 +15,6 @@ import { checkPermission, getRule } from './table.js';
 import { failOverdueTasks } from './tasks/deadlines.js';
 import { advanceGraph } from './workflows/advance.js';
 
-export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
-
 /**
  * Applies the commands of one log entry. This function is pure and deterministic, and gives every
  * command an outcome. It throws only if the state itself is broken. `index` is the log index of the

@@ -3,22 +3,14 @@
  * much and how fast the cluster may write. disk-watch.ts measures the space.
  */
 
+import type { ClusterView } from '../../protocol/schemas/cluster.js';
+
 /** Levels of free disk space, the worst last. */
 const LEVELS = ['ample', 'low', 'short', 'out', 'full'] as const;
 export type DiskLevel = (typeof LEVELS)[number];
 
-export interface DiskSpace {
-  readonly freeBytes: number;
-  readonly sizeBytes: number;
-  /** Space needed to finish or cancel all unfinished tasks, which rewrites them. Default 0. */
-  readonly backlogBytes?: number;
-  /** The free space that the database needs for its next compaction. Default 0. */
-  readonly compactionBytes?: number;
-  /** The free space that a snapshot needs, which is written beside the old state. Default 0. */
-  readonly snapshotBytes?: number;
-  /** The space that the reserve file has released. Not counted in `freeBytes`. Default 0. */
-  readonly releasedBytes?: number;
-}
+/** What a manager knows about its disk. An optional number that is missing counts as 0. */
+export type DiskSpace = Readonly<NonNullable<ClusterView['disk']>>;
 
 const MEBI = 1 << 20;
 const GIBI = 1 << 30;

@@ -106,6 +106,7 @@ export const ClusterViewSchema = Type.Object({
       compactionBytes: Type.Optional(
         Type.Number({ description: 'Free space that the database needs for its next compaction' }),
       ),
+      /** A snapshot is written beside the old state. */
       snapshotBytes: Type.Optional(
         Type.Number({ description: 'The free space that is kept for receiving a snapshot' }),
       ),
@@ -115,6 +116,7 @@ export const ClusterViewSchema = Type.Object({
             'The space that was gained by shrinking the reserve file. It does not count as free space',
         }),
       ),
+      /** Finishing or cancelling a task rewrites it. */
       backlogBytes: Type.Optional(
         Type.Number({
           description: 'Free space that is kept for finishing or cancelling the unfinished tasks',

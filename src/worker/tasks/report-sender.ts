@@ -1,14 +1,10 @@
 import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { RequestResult } from '../../protocol/transport.js';
-import { type Clock, pause, type Timer } from '../../shared/clock.js';
+import { pause, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { jitter, type Random } from '../../shared/random.js';
-import {
-  CALL_TIMEOUT_MS,
-  type ConnectionPort,
-  describeFailure,
-  type ReportedItem,
-} from '../connection/port.js';
+import type { LeaderAccess } from '../connection/call-leader.js';
+import { CALL_TIMEOUT_MS, describeFailure, type ReportedItem } from '../connection/port.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempts } from './attempts.js';
@@ -16,13 +12,10 @@ import type { FinishedEpochs } from './reconcile.js';
 import { isProgress, type Outbox } from './reports.js';
 
 /** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
-export interface ReportSenderOptions {
-  readonly nodeId: string;
-  readonly connection: ConnectionPort;
+export interface ReportSenderOptions extends LeaderAccess {
   readonly attempts: Attempts;
   readonly outbox: Outbox;
   readonly volumes: Pick<Volumes, 'generations'>;
-  readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
 }

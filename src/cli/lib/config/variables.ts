@@ -12,6 +12,7 @@
  * Some names, such as `${secrets.KEY}` or the parameters of a workflow, are deferred. They stay in
  * the text, because the cluster will fill them in later.
  */
+import type { JsonSchema } from '../../../manager/api/http/validate.js';
 import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
 import { SERVICE_REFERENCE } from '../../../model/workflow-parameters.js';
 import type { FieldPath } from '../../../protocol/errors.js';
@@ -220,19 +221,11 @@ function listParameters(content: Tree, path: FieldPath): string[] {
   return names;
 }
 
-interface Schema {
-  readonly type?: string;
-  readonly anyOf?: readonly Schema[];
-  readonly items?: Schema;
-  readonly properties?: { readonly [name: string]: Schema };
-  readonly patternProperties?: { readonly [pattern: string]: Schema };
-}
-
 /**
  * The value of a variable is always a text. This converts the text if the field at `path` takes a
  * number or a boolean.
  */
-export function toFieldType(text: string, root: Schema, path: FieldPath): unknown {
+export function toFieldType(text: string, root: JsonSchema, path: FieldPath): unknown {
   // A field can have several schemas, for example a number or a duration.
   let schemas = [root];
   for (const key of path)
@@ -246,12 +239,12 @@ export function toFieldType(text: string, root: Schema, path: FieldPath): unknow
 }
 
 /** The schema of an item of a list, of a named field, or of a value in a map with free keys. */
-function findChild(schema: Schema, key: string | number): Schema | undefined {
+function findChild(schema: JsonSchema, key: string | number): JsonSchema | undefined {
   const { items, properties, patternProperties = {} } = schema;
   return items ?? properties?.[key] ?? Object.values(patternProperties)[0];
 }
 
-function listAlternatives(schema: Schema | undefined): Schema[] {
+function listAlternatives(schema: JsonSchema | undefined): JsonSchema[] {
   if (!schema) return [];
   return schema.anyOf?.flatMap(listAlternatives) ?? [schema];
 }

@@ -64,7 +64,7 @@ export function compilePruner(schema: TSchema): Pruner | null {
 }
 
 /** The part of JSON Schema that this project uses. */
-interface JsonSchema {
+export interface JsonSchema {
   readonly type?: string;
   readonly anyOf?: readonly JsonSchema[];
   readonly enum?: readonly unknown[];

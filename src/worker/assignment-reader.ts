@@ -22,23 +22,18 @@ import {
   type StateUpdate,
   type StateVersion,
 } from './tasks/reconcile.js';
-import type { ReportSenderOptions, ReportsEnd } from './tasks/report-sender.js';
-import type { Volumes } from './volumes/volumes.js';
+import type { ReportsEnd, SessionParts } from './tasks/report-sender.js';
 
-export interface AssignmentReaderOptions extends Omit<ReportSenderOptions, 'volumes'> {
-  readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned'>;
+/** What the reader shares with its session. */
+export interface ReaderSession {
+  readonly finishedEpochs: FinishedEpochs;
+  readonly stats: { updates: number };
+  sendHeartbeats(leader: string, registered: RegisterResponse, silenceMs: number): void;
   /**
    * Called before the attempts in the same update start. `isComplete` is true if `hosts` is the
    * complete list, and false if it holds only changes.
    */
-  readonly onHosts: (hosts: ApplicationHosts, isComplete: boolean) => void;
-}
-
-/** What the reader shares with its session. */
-interface Session {
-  readonly finishedEpochs: FinishedEpochs;
-  readonly stats: { updates: number };
-  sendHeartbeats(leader: string, registered: RegisterResponse, silenceMs: number): void;
+  onHosts(hosts: ApplicationHosts, isComplete: boolean): void;
   onSetApplied(): void;
 }
 
@@ -51,15 +46,15 @@ const RETRY_MS = 100;
 const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
 
 export class AssignmentReader {
-  readonly #options: AssignmentReaderOptions;
-  readonly #session: Session;
+  readonly #parts: SessionParts;
+  readonly #session: ReaderSession;
   /** The term and revision of the newest assignment update that this session has received. */
   #latestVersion: StateVersion = { term: 0, revision: 0 };
   /** The epochs of assignments that the last complete set has announced for later updates. */
   #laterEpochs = new Set<number>();
 
-  constructor(options: AssignmentReaderOptions, session: Session) {
-    this.#options = options;
+  constructor(parts: SessionParts, session: ReaderSession) {
+    this.#parts = parts;
     this.#session = session;
   }
 
@@ -77,10 +72,10 @@ export class AssignmentReader {
     registered: RegisterResponse,
     signal: AbortSignal,
   ): Promise<AssignmentsEnd> {
-    const { nodeId, clock, random, logger } = this.#options;
+    const { nodeId, clock, random, logger } = this.#parts;
     const { session } = registered;
     const open = () =>
-      this.#options.connection.watch(
+      this.#parts.connection.watch(
         leader,
         { params: { id: nodeId }, query: { session }, body: null },
         { silenceMs: CALL_TIMEOUT_MS, signal },
@@ -109,7 +104,7 @@ export class AssignmentReader {
     }
 
     if (!signal.aborted) {
-      this.#options.connection.markFailed(leader, STREAM_BROKEN);
+      this.#parts.connection.markFailed(leader, STREAM_BROKEN);
       logger.log('info', STREAM_BROKEN, { leader, session });
     }
     return 'lost';
@@ -120,7 +115,7 @@ export class AssignmentReader {
     if (code === 'sessionSuperseded') return 'superseded';
     if (code === 'nodeNotFound') return 'unregistered';
 
-    this.#options.connection.markFailed(leader, describeFailure(failure));
+    this.#parts.connection.markFailed(leader, describeFailure(failure));
     return 'lost';
   }
 
@@ -133,7 +128,7 @@ export class AssignmentReader {
       case 'end':
         if (update.reason === 'sessionSuperseded') return 'superseded';
         if (update.reason === 'nodeRemoved') return 'removed';
-        this.#options.connection.markFailed(leader, update.reason, update.leader);
+        this.#parts.connection.markFailed(leader, update.reason, update.leader);
         return 'lost';
       case 'set':
       case 'change':
@@ -145,12 +140,12 @@ export class AssignmentReader {
 
   /** A leader with a stale term has been deposed, even if it does not know yet. */
   #leaveDeposed(leader: string): AssignmentsEnd {
-    this.#options.connection.markFailed(leader, 'its term is older than one already seen');
+    this.#parts.connection.markFailed(leader, 'its term is older than one already seen');
     return 'lost';
   }
 
   #apply(update: StateUpdate): void {
-    const { attempts, outbox, onHosts } = this.#options;
+    const { attempts, outbox } = this.#parts;
     const { finishedEpochs } = this.#session;
     this.#latestVersion = { term: update.term, revision: update.revision };
     const plan = reconcile(update, {
@@ -159,7 +154,7 @@ export class AssignmentReader {
         attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
 
-    if (update.hosts) onHosts(update.hosts, update.type === 'set');
+    if (update.hosts) this.#session.onHosts(update.hosts, update.type === 'set');
     if (update.type === 'set') this.#carryOutSet(update, plan);
     else this.#carryOut(plan);
 
@@ -173,7 +168,7 @@ export class AssignmentReader {
   }
 
   #carryOutSet(update: SetUpdate, plan: ReconcilePlan): void {
-    const { attempts } = this.#options;
+    const { attempts } = this.#parts;
     for (const assignment of update.assignments) attempts.refresh(assignment);
     this.#carryOut(plan);
 
@@ -184,7 +179,7 @@ export class AssignmentReader {
   }
 
   #carryOut(plan: ReconcilePlan): void {
-    const { attempts } = this.#options;
+    const { attempts } = this.#parts;
     for (const { epoch, reason } of plan.stop) {
       if (reason === 'handBack') attempts.handBack(epoch);
       else attempts.stop(epoch, reason);
@@ -200,7 +195,7 @@ export class AssignmentReader {
   }
 
   #updateVolumes(update: SetUpdate): void {
-    const { volumes, attempts } = this.#options;
+    const { volumes, attempts } = this.#parts;
     if (update.volumes) volumes.change(update.volumes);
 
     const listLiveEpochs = () => [

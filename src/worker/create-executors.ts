@@ -4,8 +4,8 @@ import { isWindows } from '../../system/platform.js';
 import { isLoopback } from '../client/transport/loopback.js';
 import type { Capabilities } from '../model/node.js';
 import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
-import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
+import type { WorkerContext } from './context.js';
 import { type CreatedHandlers, createHandlers } from './create-handlers.js';
 import { findDockerSocket } from './executors/docker/docker-config.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
@@ -19,7 +19,6 @@ import type { HandlerInfo } from './executors/handler/describe.js';
 import { parseDurationOption, type WorkerOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
-import type { Devices } from './resources/devices.js';
 import type { Executors } from './tasks/launch.js';
 
 /** The executors of a worker, and what they can do. */
@@ -67,13 +66,10 @@ function checkExecutorOptions({
 
 /** Creates the executor for handlers, and the executor for programs if the worker may run them. */
 export function createExecutors(
-  options: WorkerOptions,
-  devices: Devices,
-  nodeId: () => string,
-  clock: Clock,
-  logger: Logger,
+  context: WorkerContext,
   onHandlersChanged?: () => void,
 ): ExecutorSet {
+  const { options, devices, clock, logger } = context;
   checkExecutorOptions(options);
 
   const runsPrograms =
@@ -99,7 +95,7 @@ export function createExecutors(
   });
   const exec = new ExecExecutor({
     get nodeId() {
-      return nodeId();
+      return context.nodeId;
     },
     clock,
     logger,
@@ -184,8 +180,8 @@ export function listAllowed({
 
 /** Returns null if tasks may not run containers here. */
 export function createContainerExecutor(
-  options: WorkerOptions,
-  rest: Omit<ContainerExecutorOptions, 'socket' | 'policy' | 'limits' | 'imageRetentionMs'>,
+  { options, devices, clock, logger, reregister }: WorkerContext,
+  rest: Pick<ContainerExecutorOptions, 'worker' | 'isNeeded' | 'onAdopted'>,
 ): ContainerExecutor | null {
   const isAllowedByDefault = options.exec !== false && runsProgramsByDefault(options);
   const { containers = isAllowedByDefault } = options;
@@ -204,5 +200,9 @@ export function createContainerExecutor(
     imageRetentionMs: parseDurationOption('imageRetention', options.imageRetention ?? '1h'),
     limits,
     policy: toPolicy(containers),
+    hasGpus: () => devices.has('gpu'),
+    onChange: reregister,
+    clock,
+    logger,
   });
 }

@@ -15,6 +15,7 @@ import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import { defer } from '../shared/deferred.js';
 import type { Endpoint } from '../shared/endpoint.js';
+import type { WorkerContext } from './context.js';
 import { describeThrown } from './executors/describe-thrown.js';
 import { InstanceHint } from './executors/docker/adoption-marker.js';
 import type { CodeOwner } from './executors/handler/current-attempt.js';
@@ -22,7 +23,7 @@ import { installFaultHandlers, type ProcessExit } from './executors/handler/faul
 import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';
 import { parseCloseOptions, type WorkerCloseOptions } from './options.js';
 import { closeOnSignals } from './signals.js';
-import { addGpus, loadIdentity, openSecrets, openVolumes, type Startup } from './startup.js';
+import { addGpus, loadIdentity, openSecrets, openVolumes } from './startup.js';
 import { WorkerParts } from './wiring.js';
 
 /** How long a stopping worker waits for its last acknowledgements. */
@@ -51,7 +52,7 @@ export class WorkerLifecycle {
   #unhookProcess: () => void = () => {};
 
   constructor(
-    options: Startup['options'],
+    options: WorkerContext['options'],
     closeOnSignal: (options: WorkerCloseOptions) => Promise<void>,
   ) {
     this.#closeOnSignal = closeOnSignal;
@@ -90,7 +91,7 @@ export class WorkerLifecycle {
   /** Returns false if it ends early, because the worker is stopping. */
   async #prepare(): Promise<boolean> {
     const { parts } = this;
-    const { options, startup } = parts;
+    const { options } = parts;
     // A worker with the connection of a test leaves the process and the machine alone.
     const isRealWorker = options.connection === undefined;
 
@@ -99,7 +100,7 @@ export class WorkerLifecycle {
     if (options.listenMetrics !== undefined) await this.#serveMetrics(options.listenMetrics);
 
     if (isRealWorker) {
-      const stored = await loadIdentity(startup, parts.token, this.#identitySearch.signal);
+      const stored = await loadIdentity(parts, parts.token, this.#identitySearch.signal);
       parts.identity = stored ?? parts.identity;
       if (this.#isStopping) return false;
       parts.connect();
@@ -107,10 +108,10 @@ export class WorkerLifecycle {
 
     this.#openLogStore();
     if (isRealWorker) {
-      await addGpus(startup, parts.devices);
+      await addGpus(parts);
       await parts.claims.begin();
     }
-    parts.secrets = await openSecrets(startup, parts.reregister);
+    parts.secrets = await openSecrets(parts);
 
     await this.#awaitHandlers().catch((cause: Error) => {
       if (!this.#isStopping) throw new Error(`the handler module ${cause.message}`, { cause });
@@ -120,7 +121,7 @@ export class WorkerLifecycle {
 
     const source = options.volumeStore ?? options.volumes ?? parts.identity.volumesDir;
     if (source !== null)
-      await openVolumes(startup, parts.volumes, source, { isGiven: options.volumes !== undefined });
+      await openVolumes(parts, source, { isGiven: options.volumes !== undefined });
 
     // Adopt the containers that an earlier process of this worker has left running.
     parts.containers?.images.open(parts.identity.imagesFile);

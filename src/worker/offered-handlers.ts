@@ -1,9 +1,10 @@
 import type { Capabilities } from '../model/node.js';
+import type { Resources } from '../model/task.js';
 import { PREFETCH_FEATURE } from '../model/tasks/prefetch.js';
 import { RELEASE_MARK } from '../model/worker-features.js';
 import { QuorateError } from '../protocol/errors.js';
-import { type Clock, waitAtMost } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
+import { waitAtMost } from '../shared/clock.js';
+import type { WorkerContext } from './context.js';
 import { listAllowed } from './create-executors.js';
 import { createHandlers } from './create-handlers.js';
 import { refuseBatchesOfOne, warnOfShortBatches } from './executors/handler/batches/slots.js';
@@ -21,17 +22,13 @@ import type { Attempts } from './tasks/attempts.js';
 /** How long a worker waits for assignments of work that it no longer offers. */
 export const LAST_ASSIGNMENTS_MS = 2000;
 
-interface OfferedHandlersDeps {
-  readonly options: WorkerOptions;
+interface OfferedHandlersDeps extends WorkerContext {
   readonly attempts: Attempts;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly getSlots: () => number;
-  readonly isStopping: () => boolean;
-  /** Called when `capabilities` has changed, so that the worker registers again. */
-  readonly onChange: () => void;
+  /** Read it at each use, because the slots can change. */
+  readonly capacity: Resources;
+  readonly lifecycle: { isStopping(): boolean };
   /** Registers again, and resolves when all earlier assignments have arrived. */
-  readonly updateSpec: () => Promise<void>;
+  updateSpec(): Promise<void>;
 }
 
 /**
@@ -66,8 +63,9 @@ export class OfferedHandlers {
 
   /** Warns if the worker now has too few slots for a batch. A running worker is never refused. */
   onSlotsChanged(): void {
-    const { getSlots, logger } = this.#deps;
-    if (this.#infoSource !== null) warnOfShortBatches(this.#infoSource.info, getSlots(), logger);
+    const { capacity, logger } = this.#deps;
+    if (this.#infoSource !== null)
+      warnOfShortBatches(this.#infoSource.info, capacity.slots, logger);
   }
 
   /**
@@ -75,16 +73,16 @@ export class OfferedHandlers {
    * of one item, and warns if they shorten a batch.
    */
   #checkBatches(info: HandlerInfo): void {
-    const { getSlots, logger } = this.#deps;
-    refuseBatchesOfOne(info, getSlots());
-    warnOfShortBatches(info, getSlots(), logger);
+    const { capacity, logger } = this.#deps;
+    refuseBatchesOfOne(info, capacity.slots);
+    warnOfShortBatches(info, capacity.slots, logger);
   }
 
   /** Declares the handlers again, after they or their limits have changed. */
   refresh(): void {
     if (this.#infoSource === null) return;
     this.#capabilities = toCapabilities(this.#infoSource.info, this.#deps.options);
-    this.#deps.onChange();
+    this.#deps.reregister();
   }
 
   /** Rejects if the module cannot be loaded (`invalidConfig`), or the worker has stopped. */
@@ -104,7 +102,7 @@ export class OfferedHandlers {
     });
 
     const set = { executor: handler, info, running: new Map(), close };
-    if (this.#deps.isStopping()) {
+    if (this.#deps.lifecycle.isStopping()) {
       close();
       throw new QuorateError(
         'shuttingDown',
@@ -119,12 +117,12 @@ export class OfferedHandlers {
 
   /** Takes no more tasks for the set, and drains its running ones as `Worker.close` does. */
   async remove(sets: HandlerSets, set: HandlerSet, options: WorkerCloseOptions): Promise<void> {
-    const { clock, attempts, updateSpec } = this.#deps;
+    const { clock, attempts } = this.#deps;
     const { drainMs, graceMs } = parseCloseOptions(options);
 
     sets.withdraw(set);
     this.#capabilities = toCapabilities(sets.info, this.#deps.options);
-    await waitAtMost(clock, LAST_ASSIGNMENTS_MS, updateSpec());
+    await waitAtMost(clock, LAST_ASSIGNMENTS_MS, this.#deps.updateSpec());
     await waitAtMost(clock, drainMs, Promise.all(set.running.values()));
 
     attempts.warnOfInterruption(set.running.keys(), drainMs);

@@ -33,33 +33,25 @@ import type { ClusterRef } from '../protocol/cluster-timeline.js';
 import { isPermanent, type Problem, QuorateError } from '../protocol/errors.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { RegisterResponse } from '../protocol/schemas/workers.js';
-import { type Clock, pause, waitAtMost } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
+import { pause, waitAtMost } from '../shared/clock.js';
 import { jitter } from '../shared/random.js';
-import {
-  AssignmentReader,
-  type AssignmentReaderOptions,
-  type AssignmentsEnd,
-} from './assignment-reader.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort, describeFailure } from './connection/port.js';
-import type { Attempts } from './tasks/attempts.js';
+import { AssignmentReader, type AssignmentsEnd, type ReaderSession } from './assignment-reader.js';
+import { CALL_TIMEOUT_MS, describeFailure } from './connection/port.js';
 import { FinishedEpochs } from './tasks/reconcile.js';
 import {
   MAX_REPORT_BYTES,
   MAX_REPORT_ITEMS,
   ReportSender,
   type ReportStats,
+  type SessionParts,
 } from './tasks/report-sender.js';
-import type { Outbox } from './tasks/reports.js';
 import type { UsageReporter } from './usage.js';
-import type { Volumes } from './volumes/volumes.js';
 
 /** What the worker says about its node when it registers. */
 export type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;
 
-export interface SessionOptions extends AssignmentReaderOptions {
+export interface SessionOptions extends Pick<ReaderSession, 'onHosts'> {
   readonly getSpec: () => NodeSpec;
-  readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned' | 'generations' | 'originId'>;
   /** null if the worker measures nothing. */
   readonly usage: UsageReporter | null;
   readonly onRegistered: (response: RegisterResponse) => void;
@@ -104,10 +96,7 @@ const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
 export class WorkerSession {
   readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, updates: 0 };
   readonly #options: SessionOptions;
-  readonly #attempts: Attempts;
-  readonly #outbox: Outbox;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
+  readonly #parts: SessionParts;
   /** Aborted by `close`, which is the last step of a shutdown, and ends `run`. */
   readonly #closing = new AbortController();
   readonly #finishedEpochs = new FinishedEpochs();
@@ -146,14 +135,12 @@ export class WorkerSession {
   /** The callers of `updateSpec` that are waiting, split by whether their change has been sent. */
   readonly #specWaiters = { unsent: [] as (() => void)[], sent: [] as (() => void)[] };
 
-  constructor(options: SessionOptions) {
+  constructor(parts: SessionParts, options: SessionOptions) {
+    this.#parts = parts;
     this.#options = options;
-    this.#attempts = options.attempts;
-    this.#outbox = options.outbox;
-    this.#clock = options.clock;
-    this.#logger = options.logger;
-    this.#sender = new ReportSender(options, this.#finishedEpochs, this.stats);
-    this.#reader = new AssignmentReader(options, {
+    this.#sender = new ReportSender(parts, this.#finishedEpochs, this.stats);
+    this.#reader = new AssignmentReader(parts, {
+      onHosts: options.onHosts,
       finishedEpochs: this.#finishedEpochs,
       stats: this.stats,
       sendHeartbeats: (...heartbeat) => this.#sendHeartbeats(...heartbeat),
@@ -174,10 +161,6 @@ export class WorkerSession {
     return this.#cluster;
   }
 
-  get #connection(): ConnectionPort {
-    return this.#options.connection;
-  }
-
   /** Resolves after close(), or when the worker cannot continue. Never rejects. */
   async run(): Promise<void> {
     try {
@@ -191,7 +174,7 @@ export class WorkerSession {
         if (endReason === 'superseded') {
           await this.#checkTakeover();
         } else if (endReason === 'removed') {
-          this.#logger.log(
+          this.#parts.logger.log(
             'warn',
             'the node was removed from the registry while its worker runs: registering again',
           );
@@ -202,7 +185,7 @@ export class WorkerSession {
       this.#fatal(error instanceof Error ? error : new Error(String(error)));
     }
 
-    this.#connection.setHeartbeat(null);
+    this.#parts.connection.setHeartbeat(null);
   }
 
   /**
@@ -216,7 +199,7 @@ export class WorkerSession {
     this.#noteShutdown();
     const assignmentsArrived = this.updateSpec();
     if (this.stats.registrations === 0) return;
-    await waitAtMost(this.#clock, timeoutMs, assignmentsArrived);
+    await waitAtMost(this.#parts.clock, timeoutMs, assignmentsArrived);
   }
 
   /**
@@ -229,8 +212,7 @@ export class WorkerSession {
     if (isShutdown || this.#refusesAssignments) this.announceShutdown(LAST_ANNOUNCEMENT_MS);
 
     const leader = this.#lastLeader;
-    const connection = this.#connection;
-    const outbox = this.#outbox;
+    const { connection, outbox } = this.#parts;
     outbox.requeue();
     if (leader === null || connection.callSync === undefined || outbox.size === 0) return;
 
@@ -261,7 +243,7 @@ export class WorkerSession {
     if (this.#lastLeader === null || this.#isLeaving) return;
 
     const registration = { params: {}, query: {}, body: this.#buildRegistration() };
-    this.#connection.callSync?.(this.#lastLeader, 'registerNode', [registration], 0, waitMs);
+    this.#parts.connection.callSync?.(this.#lastLeader, 'registerNode', [registration], 0, waitMs);
   }
 
   /** Until this process has registered, the cluster needs the note of the previous process. */
@@ -298,10 +280,10 @@ export class WorkerSession {
    */
   async getReplacementWait(timeoutMs: number): Promise<number | null> {
     if (this.#leaderAddress === null) return null;
-    const result = await this.#connection.call(
+    const result = await this.#parts.connection.call(
       this.#leaderAddress,
       'getRegistration',
-      { params: { id: this.#options.nodeId }, query: {}, body: null },
+      { params: { id: this.#parts.nodeId }, query: {}, body: null },
       { timeoutMs },
     );
     return result.kind === 'ok' ? (result.response.replacementWaitMs ?? 0) : null;
@@ -314,15 +296,15 @@ export class WorkerSession {
     const session = this.#session;
     if (leaderAddress === null || session === null) return;
 
-    const { nodeId } = this.#options;
-    const result = await this.#connection.call(
+    const { nodeId } = this.#parts;
+    const result = await this.#parts.connection.call(
       leaderAddress,
       'leaveNode',
       { params: { id: nodeId }, query: {}, body: { session } },
       { timeoutMs },
     );
     if (result.kind !== 'ok')
-      this.#logger.log(
+      this.#parts.logger.log(
         'info',
         'the node could not be removed from the registry: it is listed as lost until the cluster purges it',
       );
@@ -339,10 +321,10 @@ export class WorkerSession {
    */
   async #findLeader(): Promise<string | null> {
     for (let waitMs = NO_LEADER_MS; !this.#closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
-      const leader = await this.#connection.findLeader(waitMs);
+      const leader = await this.#parts.connection.findLeader(waitMs);
       if (leader !== null || this.#closing.signal.aborted) return leader;
 
-      const rejection = this.#connection.permanentError();
+      const rejection = this.#parts.connection.permanentError();
       // A worker that has never registered can simply take another node id.
       if (rejection?.code === 'nodeConflict' && this.#session === null) {
         this.#rename(rejection.detail);
@@ -354,10 +336,10 @@ export class WorkerSession {
           `the managers reject this worker: ${rejection.detail}`,
         );
 
-      this.#logger.log(
+      this.#parts.logger.log(
         'warn',
         'no leader is found: running tasks continue, and no new ones arrive',
-        { managers: this.#connection.summary() },
+        { managers: this.#parts.connection.summary() },
       );
     }
     return null;
@@ -369,24 +351,24 @@ export class WorkerSession {
 
   /** Switches to another node id after a conflict. Throws if the worker has no other id to try. */
   #rename(reason: string): void {
-    const { nodeId } = this.#options;
+    const { nodeId } = this.#parts;
     this.#options.onNodeConflict(reason);
-    if (this.#options.nodeId === nodeId) throw new QuorateError('nodeConflict', reason);
+    if (this.#parts.nodeId === nodeId) throw new QuorateError('nodeConflict', reason);
   }
 
   #pause(ms: number): Promise<void> {
-    return pause(this.#clock, jitter(this.#options.random, ms), this.#closing.signal);
+    return pause(this.#parts.clock, jitter(this.#parts.random, ms), this.#closing.signal);
   }
 
   #buildRegistration(): BodyOf<'registerNode'> {
     // A finished attempt is declared like a running attempt until its report has been acknowledged.
     // Otherwise, the leader would count the attempt as lost.
-    const attempts = [...this.#attempts.held(), ...this.#outbox.unacknowledged()];
+    const attempts = [...this.#parts.attempts.held(), ...this.#parts.outbox.unacknowledged()];
     const held = new Map(attempts.map((attempt) => [attempt.epoch, attempt]));
 
     return {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
-      id: this.#options.nodeId,
+      id: this.#parts.nodeId,
       ...this.#options.getSpec(),
       ...(this.#declaresNoCapacity ? { capacity: NO_CAPACITY } : {}),
       ...(this.#refusesAssignments || this.#isShutdownAnnounced ? { stopping: true } : {}),
@@ -398,7 +380,8 @@ export class WorkerSession {
 
   /** Returns null if the registration has failed, and `run` must start over. */
   async #register(leader: string): Promise<RegisterResponse | null> {
-    const { nodeId, usage } = this.#options;
+    const { nodeId } = this.#parts;
+    const { usage } = this.#options;
     this.#declaresNoCapacity = this.#refusesAssignments;
     this.#specChanged = false;
     this.#specWaiters.sent.push(...this.#specWaiters.unsent.splice(0));
@@ -406,7 +389,7 @@ export class WorkerSession {
 
     // Start heartbeats now: the lease begins when the registration is committed, and under load the
     // response can take longer than the lease.
-    this.#connection.setHeartbeat({
+    this.#parts.connection.setHeartbeat({
       address: leader,
       nodeId,
       session: this.#session ?? 0,
@@ -415,7 +398,7 @@ export class WorkerSession {
       silenceMs: Number.POSITIVE_INFINITY,
     });
 
-    const result = await this.#connection.call(
+    const result = await this.#parts.connection.call(
       leader,
       'registerNode',
       { params: {}, query: {}, body },
@@ -430,7 +413,7 @@ export class WorkerSession {
     this.#lastLeader = null;
     if (result.kind === 'unreachable') {
       this.#warnIfStuck(leader, result.reason);
-      this.#connection.markFailed(leader, describeFailure(result));
+      this.#parts.connection.markFailed(leader, describeFailure(result));
     } else {
       this.#logRejection(leader, result.problem);
       const beforeRetry = this.#onRejected(leader, nodeId, result.problem);
@@ -444,7 +427,7 @@ export class WorkerSession {
     if (code === this.#rejectedWith) return;
 
     const level = code === 'stateFull' ? 'warn' : 'info';
-    this.#logger.log(level, 'a manager rejected the registration', { leader, code, detail });
+    this.#parts.logger.log(level, 'a manager rejected the registration', { leader, code, detail });
     this.#rejectedWith = code;
   }
 
@@ -454,7 +437,7 @@ export class WorkerSession {
     const backoffMs = 2 * (retryAfterMs ?? RETRY_MS);
     // Stop the heartbeats and let the lease expire. A node that cannot register cannot report
     // either, so its tasks must move to other nodes.
-    if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
+    if (code === 'stateFull' || code === 'nodeConflict') this.#parts.connection.setHeartbeat(null);
 
     switch (code) {
       case 'invalidRequest':
@@ -472,7 +455,7 @@ export class WorkerSession {
       case 'stateFull':
         return this.#pause(backoffMs);
       default:
-        this.#connection.markFailed(leader, `${code} (${detail})`);
+        this.#parts.connection.markFailed(leader, `${code} (${detail})`);
         return code === 'internal' ? this.#pause(INTERNAL_ERROR_PAUSE_MS) : null;
     }
   }
@@ -482,11 +465,11 @@ export class WorkerSession {
    * `start()` hangs, the user needs to know why.
    */
   #warnIfStuck(leader: string, reason: string): void {
-    const nowMs = this.#clock.nowMs();
+    const nowMs = this.#parts.clock.nowMs();
     this.#warnAt ??= nowMs + NO_LEADER_MS;
     if (nowMs < this.#warnAt) return;
     this.#warnAt = nowMs + NO_LEADER_AGAIN_MS;
-    this.#logger.log(
+    this.#parts.logger.log(
       'warn',
       'the worker cannot register its node, and gets no tasks until it can: it keeps trying',
       { leader, reason },
@@ -506,15 +489,15 @@ export class WorkerSession {
 
     // The cluster may have been restored from a backup, so the cached results of children may no
     // longer be valid.
-    this.#attempts.resultCache.clear();
+    this.#parts.attempts.resultCache.clear();
     // A new timeline continues from an older revision, so its updates would not prune these epochs.
     // And if the clock was wrong during the restore, new attempts may have the same epochs.
     if (response.cluster.timeline !== this.#cluster?.timeline) this.#finishedEpochs.clear();
 
     this.#heartbeatMs = response.heartbeatMs;
     this.#cluster = response.cluster;
-    this.#options.volumes.originId = response.originId ?? response.cluster.id;
-    this.#connection.addManagers(response.managers, response.cluster);
+    this.#parts.volumes.originId = response.originId ?? response.cluster.id;
+    this.#parts.connection.addManagers(response.managers, response.cluster);
 
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     const stopped = this.#stopSuperseded(held, keptEpochs);
@@ -523,7 +506,7 @@ export class WorkerSession {
     const message = this.#declaresNoCapacity
       ? 'registered without capacity, to stop: no more tasks arrive'
       : 'registered';
-    this.#logger.log('info', message, {
+    this.#parts.logger.log('info', message, {
       leader,
       session: response.session,
       held: held.length,
@@ -542,10 +525,10 @@ export class WorkerSession {
     for (const { epoch } of declared) {
       // Keep an outcome that has not been acknowledged. The previous leader may have accepted it,
       // and if the worker repeats the report, it learns what was decided.
-      if (keptEpochs.has(epoch) || this.#outbox.awaitsDecision(epoch)) continue;
+      if (keptEpochs.has(epoch) || this.#parts.outbox.awaitsDecision(epoch)) continue;
       stopped++;
-      this.#attempts.stop(epoch, 'superseded');
-      this.#outbox.drop(epoch);
+      this.#parts.attempts.stop(epoch, 'superseded');
+      this.#parts.outbox.drop(epoch);
     }
     return stopped;
   }
@@ -560,7 +543,7 @@ export class WorkerSession {
       endReason = reason;
       // Return the prefetched tasks. Without a session, the worker would not hear if one of them
       // was cancelled. And if the worker's spec has changed, they may no longer suit the node.
-      this.#attempts.prefetched.handBackAll();
+      this.#parts.attempts.prefetched.handBackAll();
       // PERF: without a reason, abort() builds an exception with a stack.
       aborter.abort(reason);
     };
@@ -579,16 +562,18 @@ export class WorkerSession {
     await Promise.all([
       this.#reader.run(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
-      this.#options.usage?.run(this.#connection, leader, registered, aborter.signal).catch(crashed),
+      this.#options.usage
+        ?.run(this.#parts.connection, leader, registered, aborter.signal)
+        .catch(crashed),
     ]);
 
     // The session outlives its leader, and must not expire while the worker waits to resume it.
     if (endReason === 'lost' || endReason === 'changed') this.#sendHeartbeats(leader, registered);
-    else this.#connection.setHeartbeat(null);
+    else this.#parts.connection.setHeartbeat(null);
     if (endReason !== 'changed') this.#lastLeader = null;
     this.#leaderAddress = null;
     this.#endServing = null;
-    this.#outbox.requeue();
+    this.#parts.outbox.requeue();
 
     if (crash !== null) throw crash;
     return endReason ?? 'lost';
@@ -600,8 +585,8 @@ export class WorkerSession {
     { session, heartbeatMs: intervalMs }: RegisterResponse,
     silenceMs = Number.POSITIVE_INFINITY,
   ): void {
-    const { nodeId } = this.#options;
-    this.#connection.setHeartbeat({ address, nodeId, session, intervalMs, silenceMs });
+    const { nodeId } = this.#parts;
+    this.#parts.connection.setHeartbeat({ address, nodeId, session, intervalMs, silenceMs });
   }
 
   /**
@@ -613,14 +598,14 @@ export class WorkerSession {
    * attempts away from the other worker, and each of those tasks would lose an attempt.
    */
   async #checkTakeover(): Promise<void> {
-    const { nodeId } = this.#options;
+    const { nodeId } = this.#parts;
     const { incarnation } = this.#options.getSpec();
     const { signal } = this.#closing;
     while (!signal.aborted) {
       const leader = await this.#findLeader();
       if (leader === null) return;
 
-      const result = await this.#connection.call(
+      const result = await this.#parts.connection.call(
         leader,
         'getRegistration',
         { params: { id: nodeId }, query: {}, body: null },
@@ -637,13 +622,13 @@ export class WorkerSession {
       // worker.
       const code = result.kind === 'rejected' ? result.problem.code : null;
       if (code === 'nodeNotFound' || code === 'nodeConflict') return;
-      this.#connection.markFailed(leader, describeFailure(result));
+      this.#parts.connection.markFailed(leader, describeFailure(result));
       await this.#pause(RETRY_MS);
     }
   }
 
   #stopTakenOver(incarnation: string): void {
-    const { nodeId } = this.#options;
+    const { nodeId } = this.#parts;
     this.#fatal(
       new QuorateError(
         'sessionSuperseded',

@@ -2,17 +2,14 @@
 
 import type { Resources } from '../model/task.js';
 import { QuorateError } from '../protocol/errors.js';
-import { type Clock, systemClock } from '../shared/clock.js';
+import { systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
-import type { Logger } from '../shared/logger.js';
-import type { Random } from '../shared/random.js';
+import type { WorkerContext } from './context.js';
+import type { ExecutorSet } from './create-executors.js';
 import { getDefaultDataDir } from './data-dir.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
-import type { Isolation } from './executors/exec/launcher.js';
 import { openIdentity, type WorkerIdentity } from './identity.js';
-import type { WorkerOptions } from './options.js';
 import { findOwnCgroup, ownLimits } from './resources/cgroups.js';
-import type { Devices } from './resources/devices.js';
 import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import { createMeter } from './resources/meter.js';
 import { Secrets } from './resources/secrets.js';
@@ -21,20 +18,12 @@ import { UsageReporter } from './usage.js';
 import type { VolumeStore } from './volumes/volume-store.js';
 import { type Volumes, VolumesLockedError } from './volumes/volumes.js';
 
-export interface Startup {
-  readonly options: WorkerOptions & { readonly nodeId: string };
-  readonly isolation: Promise<Isolation | null>;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-}
-
 /**
  * Returns null if the worker keeps the identity that it has in memory, or if `signal` has ended the
  * wait for a manager.
  */
 export async function loadIdentity(
-  { options, clock, random, logger }: Startup,
+  { options, clock, random, logger }: WorkerContext,
   token: string | null,
   signal: AbortSignal,
 ): Promise<WorkerIdentity | null> {
@@ -62,10 +51,7 @@ export async function loadIdentity(
 }
 
 /** Adds the configured GPUs, or else those that nvidia-smi lists. */
-export async function addGpus(
-  { options, clock, logger }: Startup,
-  devices: Devices,
-): Promise<void> {
+export async function addGpus({ options, devices, clock, logger }: WorkerContext): Promise<void> {
   const configured = options.devices?.['gpu'];
   if (configured !== undefined) {
     devices.add('gpu', resolveGpuIds(configured, process.env));
@@ -79,17 +65,11 @@ export async function addGpus(
 }
 
 /** Rejects if the secrets cannot be read. */
-export async function openSecrets(
-  { options, clock, logger }: Startup,
-  onChange: () => void,
-): Promise<Secrets | null> {
+export async function openSecrets(context: WorkerContext): Promise<Secrets | null> {
+  const { options, clock, logger, reregister } = context;
   const { secrets } = options;
   if (secrets === undefined) return null;
-  return Secrets.open(secrets, {
-    clock,
-    logger,
-    onChange,
-  }).catch((cause: Error) => {
+  return Secrets.open(secrets, { clock, logger, onChange: reregister }).catch((cause: Error) => {
     const message = `the secrets directory ${secrets} cannot be read: ${cause.message}`;
     throw new Error(message, { cause });
   });
@@ -100,13 +80,13 @@ export async function openSecrets(
  * directory (`isGiven`), because a worker without volumes can still run all other tasks.
  */
 export async function openVolumes(
-  startup: Startup,
-  volumes: Volumes,
+  parts: WorkerContext & { readonly volumes: Volumes; readonly executorSet: ExecutorSet },
   source: string | VolumeStore,
   { isGiven, mustWork = isGiven }: { readonly isGiven: boolean; readonly mustWork?: boolean },
 ): Promise<void> {
-  const { embedded } = startup.options;
-  const isolation = await startup.isolation.catch(() => null);
+  const { volumes, executorSet, logger } = parts;
+  const { embedded } = parts.options;
+  const isolation = await executorSet.isolation.catch(() => null);
   const defaultDir = !isGiven && typeof source === 'string' ? source : null;
   const open = async (): Promise<void> => {
     const isSupervised = isolation !== 'group';
@@ -123,14 +103,14 @@ export async function openVolumes(
     if (isHeldByOtherAgent) return;
 
     const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
-    if (!mustWork) startup.logger.log('warn', message);
+    if (!mustWork) logger.log('warn', message);
     else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
   }
 }
 
 /** A worker on a simulated clock does not look at the real machine. */
 export function createUsageReporter(
-  { options, clock }: Startup,
+  { options, clock }: WorkerContext,
   containers: ContainerExecutor | null,
   getIdentity: () => WorkerIdentity,
   tasks: TaskMeter,

@@ -18,6 +18,7 @@ import { type Logger, toLogger, withCurrentFields } from '../shared/logger.js';
 import { type Random, systemRandom } from '../shared/random.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
+import type { WorkerContext } from './context.js';
 import { createContainerExecutor, createExecutors, type ExecutorSet } from './create-executors.js';
 import { createHandlers, getDefaultSlots } from './create-handlers.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
@@ -38,7 +39,7 @@ import { ExecSessions } from './services/exec-sessions.js';
 import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { ReplacementWait } from './services/replacements.js';
 import { type NodeSpec, WorkerSession } from './session.js';
-import { createUsageReporter, openVolumes, resolveCapacity, type Startup } from './startup.js';
+import { createUsageReporter, openVolumes, resolveCapacity } from './startup.js';
 import { Attempts } from './tasks/attempts.js';
 import { WorkerEmitter } from './tasks/events.js';
 import type { Executors } from './tasks/launch.js';
@@ -46,7 +47,6 @@ import { TaskLogs } from './tasks/logs.js';
 import { TaskMeter } from './tasks/meter.js';
 import { OutputPrinter } from './tasks/output-printer.js';
 import { Outbox } from './tasks/reports.js';
-import { ResultCache } from './tasks/result-cache.js';
 import { prepareStdout } from './tasks/stdout-relay.js';
 import type { VolumeShare } from './volumes/volume-locks.js';
 import { Volumes } from './volumes/volumes.js';
@@ -68,11 +68,12 @@ interface Lifecycle {
   onFatal(error: Error): void;
 }
 
-export class WorkerParts {
-  readonly options: Startup['options'];
+export class WorkerParts implements WorkerContext {
+  readonly options: WorkerContext['options'];
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly startup: Startup;
+  readonly random: Random;
+  readonly lifecycle: Lifecycle;
   /** A random text that differs for each start of the worker. */
   readonly startId: string;
 
@@ -109,15 +110,13 @@ export class WorkerParts {
   /** The address at which others reach this node's instances, or null while it is unknown. */
   address: string | null;
 
-  readonly #lifecycle: Lifecycle;
-  readonly #random: Random;
   /** Only an embedded agent has these, because it adds and removes handlers while it runs. */
   readonly #handlerSets: HandlerSets | undefined;
   token: string | null;
   /** Whether the user has set the slots. If not, loaded handlers may add to the default. */
   #hasChosenSlots: boolean;
 
-  constructor(options: Startup['options'], lifecycle: Lifecycle) {
+  constructor(options: WorkerContext['options'], lifecycle: Lifecycle) {
     const clock = options.clock ?? systemClock;
     const random = options.random ?? systemRandom;
     // The id of the node changes if another worker turns out to serve that node.
@@ -125,8 +124,8 @@ export class WorkerParts {
     this.options = options;
     this.clock = clock;
     this.logger = logger;
-    this.#random = random;
-    this.#lifecycle = lifecycle;
+    this.random = random;
+    this.lifecycle = lifecycle;
 
     this.identity = options.identity ?? createIdentity(options.nodeId, random);
     this.connection = options.connection ?? null;
@@ -139,16 +138,14 @@ export class WorkerParts {
     });
     this.startId = createStartId(random);
 
-    const devices = new Devices(options.devices);
-    this.devices = devices;
-    this.claims = new DeviceClaims({ devices, clock, logger, onDevicesChanged: this.reregister });
+    this.devices = new Devices(options.devices);
+    this.claims = new DeviceClaims(this);
 
-    this.executorSet = this.#createExecutorSet();
+    this.executorSet = createExecutors(this, () => this.offered.refresh());
     this.containers = this.#createContainers();
     // The executor without handlers gets the attempts whose handler is in no set.
     if (options.embedded?.onControls)
       this.#handlerSets = new HandlerSets(createHandlers({}, clock, logger).handler);
-    this.startup = { options, isolation: this.executorSet.isolation, clock, random, logger };
     this.handlerNames = this.executorSet.handlers.then((info) => this.#onHandlersLoaded(info));
     // Avoid an unhandled rejection. `start()` awaits this promise later, and reports the error.
     this.handlerNames.catch(() => {});
@@ -158,7 +155,7 @@ export class WorkerParts {
     this.volumes = this.#createVolumes();
     this.attempts = this.#createAttempts();
     this.meter = new TaskMeter(() => this.attempts.list(), clock);
-    this.offered = this.#createOfferedHandlers();
+    this.offered = new OfferedHandlers(this);
     this.execSessions = this.#createExecSessions();
 
     const { maxMemoryMiB } = this.executorSet;
@@ -184,7 +181,7 @@ export class WorkerParts {
 
   /** Like `reregister`, but waits until the cluster knows. Does nothing before the start. */
   async updateSpec(): Promise<void> {
-    if (this.#lifecycle.isStarted()) await this.session.updateSpec();
+    if (this.lifecycle.isStarted()) await this.session.updateSpec();
   }
 
   setSlots(slots: number): void {
@@ -199,7 +196,7 @@ export class WorkerParts {
     const { nodeId, keysFile } = this.identity;
     const credentials = { token: this.token, nodeId, file: keysFile };
     const open: typeof openConnections = embedded?.connect ?? openConnections;
-    this.connection = open(managers, credentials, (error) => this.#lifecycle.onFatal(error));
+    this.connection = open(managers, credentials, (error) => this.lifecycle.onFatal(error));
     this.#serveRequests(this.connection);
     this.#searchKnownManagers();
   }
@@ -229,15 +226,9 @@ export class WorkerParts {
     return Promise.all([this.executorSet.close(), this.#handlerSets?.close()]);
   }
 
-  #createExecutorSet(): ExecutorSet {
-    const { options, devices, clock, logger } = this;
-    const onHandlersChanged = (): void => this.offered.refresh();
-    return createExecutors(options, devices, () => this.nodeId, clock, logger, onHandlersChanged);
-  }
-
   #createContainers(): ContainerExecutor | null {
     const parts = this;
-    return createContainerExecutor(this.options, {
+    return createContainerExecutor(this, {
       worker: {
         get key() {
           return parts.identity.key;
@@ -249,7 +240,7 @@ export class WorkerParts {
         get isStored() {
           return parts.identity.logsDir !== null;
         },
-        start: createStartId(this.#random),
+        start: createStartId(this.random),
         get nodeId() {
           return parts.nodeId;
         },
@@ -257,12 +248,8 @@ export class WorkerParts {
           return parts.session.cluster;
         },
       },
-      hasGpus: () => this.devices.has('gpu'),
       isNeeded: (epoch) => this.attempts.has(epoch) || this.outbox.hasOutcome(epoch),
       onAdopted: (attempt) => this.attempts.start(attempt.assignment, attempt),
-      onChange: this.reregister,
-      clock: this.clock,
-      logger: this.logger,
     });
   }
 
@@ -305,7 +292,6 @@ export class WorkerParts {
       replacements: new ReplacementWait(this.clock, () =>
         this.session.getReplacementWait(ASK_LEADER_MS),
       ),
-      resultCache: new ResultCache(),
       resultSource: () => ({
         connection: this.connection as ConnectionPort,
         nodeId: this.nodeId,
@@ -314,26 +300,13 @@ export class WorkerParts {
       onDevicesChanged: this.reregister,
       getSlots: options.prefetch === false ? undefined : () => this.capacity.slots,
       instanceHost: {
-        ports: new PortPool(this.#random, options.portRange),
+        ports: new PortPool(this.random, options.portRange),
         directories: new DirectoryLocks(),
         instances: new Set(),
         getBindAddress: (address, port) => chooseBindAddress(port, address, options),
         getAddress: () => this.#findAddress(),
         clock: this.clock,
       },
-    });
-  }
-
-  #createOfferedHandlers(): OfferedHandlers {
-    return new OfferedHandlers({
-      options: this.options,
-      attempts: this.attempts,
-      clock: this.clock,
-      logger: this.logger,
-      getSlots: () => this.capacity.slots,
-      isStopping: () => this.#lifecycle.isStopping(),
-      onChange: this.reregister,
-      updateSpec: () => this.updateSpec(),
     });
   }
 
@@ -347,35 +320,23 @@ export class WorkerParts {
   }
 
   #createSession(): WorkerSession {
-    const parts = this;
-    return new WorkerSession({
-      usage: createUsageReporter(this.startup, this.containers, () => this.identity, this.meter),
-      get nodeId() {
-        return parts.identity.nodeId;
-      },
+    // The session runs only after lifecycle.ts has opened the connection.
+    return new WorkerSession(this as this & { connection: ConnectionPort }, {
+      usage: createUsageReporter(this, this.containers, () => this.identity, this.meter),
       getSpec: () => describeNode(this),
       onHosts: (...update) => this.containers?.networks.setHosts(...update),
-      volumes: this.volumes,
-      get connection() {
-        return parts.connection as ConnectionPort;
-      },
-      attempts: this.attempts,
-      outbox: this.outbox,
-      clock: this.clock,
-      random: this.#random,
-      logger: this.logger,
       expectsNewToken: this.options.watchToken !== undefined,
       noteShutdown: (incarnation) => this.identity.noteShutdown?.(incarnation),
       onNodeConflict: (reason) => this.#renameNode(reason),
       onRegistered: ({ cluster, managers }) => {
         this.knownManagers?.stopSearch();
         this.knownManagers?.save(cluster, managers);
-        this.#lifecycle.onRegistered();
+        this.lifecycle.onRegistered();
         // The machine may have had no network when the worker started, or its address may have
         // changed since then.
         void this.refreshAddress();
       },
-      onFatal: (error) => this.#lifecycle.onFatal(error),
+      onFatal: (error) => this.lifecycle.onFatal(error),
     });
   }
 
@@ -415,9 +376,9 @@ export class WorkerParts {
       listUsed: () => this.attempts.listVolumes(),
     });
     const hasDirectory = this.volumes.declared !== null;
-    if (this.#lifecycle.isStopping() || hasDirectory) return;
+    if (this.lifecycle.isStopping() || hasDirectory) return;
 
-    const opening = openVolumes(this.startup, this.volumes, path, { isGiven, mustWork: true });
+    const opening = openVolumes(this, path, { isGiven, mustWork: true });
     // If the worker stops in the meantime, it must wait for this before it can release the
     // volumes directory.
     this.openingVolumes = opening.catch(() => {});

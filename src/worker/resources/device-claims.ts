@@ -7,6 +7,13 @@ import { findOrphanedVariables } from './processes.js';
 
 const RETRY_MS = 500;
 
+interface DeviceClaimsOptions {
+  readonly devices: Devices;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly reregister: () => void;
+}
+
 /**
  * Makes sure that each device belongs to only one worker, although all workers on a machine find
  * the same GPUs. A worker claims a device by listening on a socket that is named after the device.
@@ -16,37 +23,26 @@ const RETRY_MS = 500;
  * So a worker offers only the devices that it has claimed, and keeps trying to claim the others.
  */
 export class DeviceClaims {
-  readonly #devices: Devices;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
-  readonly #onDevicesChanged: () => void;
+  readonly #options: DeviceClaimsOptions;
   readonly #sockets: Server[] = [];
   #timer: Timer | null = null;
   #closed = false;
 
-  constructor(options: {
-    readonly devices: Devices;
-    readonly clock: Clock;
-    readonly logger: Logger;
-    readonly onDevicesChanged: () => void;
-  }) {
-    this.#devices = options.devices;
-    this.#clock = options.clock;
-    this.#logger = options.logger;
-    this.#onDevicesChanged = options.onDevicesChanged;
+  constructor(options: DeviceClaimsOptions) {
+    this.#options = options;
   }
 
   /** Resolves after the first attempt to claim the devices. */
   async begin(): Promise<void> {
-    const requested = this.#devices.allocatable;
+    const requested = this.#options.devices.allocatable;
     if (isEmpty(requested)) return;
 
     // A stuck device is not offered. Each device stays stuck until this worker has claimed it.
-    this.#devices.mark(requested, 'stuck');
+    this.#options.devices.mark(requested, 'stuck');
     const unclaimed = await this.#claim(requested);
     if (isEmpty(unclaimed)) return;
 
-    this.#logger.log(
+    this.#options.logger.log(
       'info',
       'some devices are in use by another worker on this machine, or by programs of a killed one: they are offered as soon as they are free',
       unclaimed,
@@ -62,9 +58,9 @@ export class DeviceClaims {
 
   #retry(unclaimed: DeviceIds): void {
     if (this.#closed || isEmpty(unclaimed)) return;
-    this.#timer = this.#clock.after(RETRY_MS, async () => {
+    this.#timer = this.#options.clock.after(RETRY_MS, async () => {
       const remaining = await this.#claim(unclaimed);
-      if (JSON.stringify(remaining) !== JSON.stringify(unclaimed)) this.#onDevicesChanged();
+      if (JSON.stringify(remaining) !== JSON.stringify(unclaimed)) this.#options.reregister();
       this.#retry(remaining);
     });
   }
@@ -83,7 +79,7 @@ export class DeviceClaims {
 
       for (const id of ids) {
         const isClaimed = !usedByOrphans.has(id) && (await this.#lock(`quorate ${kind} ${id}`));
-        if (isClaimed) this.#devices.mark({ [kind]: [id] }, 'free');
+        if (isClaimed) this.#options.devices.mark({ [kind]: [id] }, 'free');
         else remaining[kind] = [...(remaining[kind] ?? []), id];
       }
     }

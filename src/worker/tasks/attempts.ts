@@ -49,14 +49,14 @@ import {
   StartingAttempt,
 } from './launch.js';
 import { Lease } from './leases.js';
-import type { TaskLogs } from './logs.js';
 import { blameLease, LEASE_EXPIRED, maskSecrets, toOutcomeItem } from './outcomes.js';
 import { PrefetchedAttempts } from './prefetched.js';
 import { RateGuard } from './rate-guard.js';
 import type { Outbox, OutcomeItem } from './reports.js';
-import type { ResultCache } from './result-cache.js';
+import { ResultCache } from './result-cache.js';
 
-export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout'> {
+export interface AttemptsOptions
+  extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout' | 'resultCache'> {
   readonly events: WorkerEmitter;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -88,16 +88,13 @@ const toStopReason = (cause: StopReason | 'drain'): StopReason =>
 
 export class Attempts {
   readonly counts = new AttemptCounts();
-  readonly resultCache: ResultCache;
+  readonly resultCache = new ResultCache();
   readonly prefetched: PrefetchedAttempts;
   /** The slots that all attempts take up, including the attempts that are waiting to start. */
   #usedSlots = 0;
   readonly #options: AttemptsOptions & LaunchOptions;
   readonly #outbox: Outbox;
-  readonly #logs: TaskLogs;
   readonly #clock: Clock;
-  readonly #logger: Logger;
-  readonly #events: WorkerEmitter;
   readonly #byEpoch = new TransientMap<number, Attempt>();
   /** The current attempt of each task. A newer attempt waits as its `successor`. */
   readonly #byTask = new TransientMap<string, Attempt>();
@@ -119,28 +116,22 @@ export class Attempts {
   #maxShutdownDelayMs = Number.POSITIVE_INFINITY;
 
   constructor(options: AttemptsOptions) {
-    this.resultCache = options.resultCache;
     this.#options = {
       ...options,
+      resultCache: this.resultCache,
       rateGuard: this.#rateGuard,
       resetTimeout: (epoch, next) => this.#resetTimeout(epoch, next),
     };
     this.#outbox = options.outbox;
-    this.#logs = options.logs;
-    this.#events = options.events;
     this.#clock = options.clock;
-    this.#logger = options.logger;
 
     this.#deviceQueue = new DeviceQueue({
-      devices: options.devices,
-      logger: options.logger,
+      ...options,
       launch: (attempt) => this.#launch(attempt),
       refuse: (attempt, error) => this.#releaseUnstarted(attempt, error),
-      onDevicesChanged: options.onDevicesChanged,
     });
     this.prefetched = new PrefetchedAttempts({
-      clock: options.clock,
-      outbox: options.outbox,
+      ...options,
       getConnection: () => options.resultSource().connection,
       countFreeSlots: () => (options.getSlots?.() ?? 0) - this.#usedSlots,
       admit: (attempt) => this.#reserve(attempt),
@@ -395,7 +386,7 @@ export class Attempts {
   detach(): void {
     for (const { run, assignment } of this.#byEpoch.values()) {
       run?.detach?.();
-      this.#logs.end(assignment, false);
+      this.#options.logs.end(assignment, false);
     }
   }
 
@@ -413,7 +404,7 @@ export class Attempts {
       if (attempt.isAdoptable) continue;
       const { assignment, mask, stopReason, lease } = attempt;
       const { taskId, epoch, timeout } = assignment;
-      const output = this.#logs.end(assignment, false)?.result();
+      const output = this.#options.logs.end(assignment, false)?.result();
       if (attempt.isSuperseded) continue;
 
       const isOwner = epoch === owner.epoch && taskId === owner.taskId;
@@ -481,7 +472,7 @@ export class Attempts {
    */
   #onLeaseExpiring(attempt: Attempt, graceMs: number): void {
     const { taskId, epoch } = attempt.assignment;
-    this.#logger.log('warn', 'an exclusive attempt is stopped: its lease was not renewed', {
+    this.#options.logger.log('warn', 'an exclusive attempt is stopped: its lease was not renewed', {
       taskId,
       epoch,
     });
@@ -593,7 +584,7 @@ export class Attempts {
     attempt.timeoutTimer?.cancel();
     attempt.resultRequests?.abort();
     const hasSucceeded = outcome.state === 'succeeded' && !attempt.isSuperseded;
-    this.#logs.end(assignment, hasSucceeded);
+    this.#options.logs.end(assignment, hasSucceeded);
 
     const leftover = attempt.run?.leftover?.() ?? null;
     if (leftover === null || attempt.isAbandoned) this.#end(attempt, outcome, leftover);
@@ -626,7 +617,7 @@ export class Attempts {
 
     if (attempt.isSuperseded) {
       this.counts.stats.superseded++;
-      this.#logger.log('info', 'a superseded attempt has ended', {
+      this.#options.logger.log('info', 'a superseded attempt has ended', {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
       });
@@ -652,7 +643,7 @@ export class Attempts {
     const { taskId, epoch, attempt, run } = assignment;
     if (state !== 'failed' || run.type !== 'handler') return;
     const fields = { taskId, epoch, attempt, handler: run.name, error: formatErrorChain(result) };
-    this.#logger.log('warn', 'a handler failed', fields);
+    this.#options.logger.log('warn', 'a handler failed', fields);
   }
 
   /** `holdsLease` means that the attempt is exclusive, and that its code may still be running. */
@@ -663,7 +654,7 @@ export class Attempts {
     ranMs?: number,
   ): OutcomeItem {
     const item = toOutcomeItem(assignment, outcome, holdsLease, ranMs);
-    this.#outbox.end(item, outcome.bytes, this.#events.prepare(assignment, outcome));
+    this.#outbox.end(item, outcome.bytes, this.#options.events.prepare(assignment, outcome));
     return item;
   }
 

@@ -11,11 +11,14 @@ import type { Attempts } from './attempts.js';
 import type { FinishedEpochs } from './reconcile.js';
 import { isProgress, type Outbox } from './reports.js';
 
-/** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
-export interface ReportSenderOptions extends LeaderAccess {
+/**
+ * The parts of a worker that its session uses. `nodeId` and `connection` can change while the
+ * worker runs, so they are read at each use.
+ */
+export interface SessionParts extends LeaderAccess {
   readonly attempts: Attempts;
   readonly outbox: Outbox;
-  readonly volumes: Pick<Volumes, 'generations'>;
+  readonly volumes: Volumes;
   readonly random: Random;
   readonly logger: Logger;
 }
@@ -47,7 +50,7 @@ const isSubstitute = (result?: object | null): boolean => result != null && subs
 
 /** Sends what is in the outbox to the leader, one report at a time. */
 export class ReportSender {
-  readonly #options: ReportSenderOptions;
+  readonly #parts: SessionParts;
   readonly #finishedEpochs: FinishedEpochs;
   readonly #stats: ReportStats;
   /** Set while the sender waits for something to send. */
@@ -57,11 +60,11 @@ export class ReportSender {
   /** Halved while a manager rejects the whole report, to find the item that it rejects. */
   #maxItems = MAX_REPORT_ITEMS;
 
-  constructor(options: ReportSenderOptions, finishedEpochs: FinishedEpochs, stats: ReportStats) {
-    this.#options = options;
+  constructor(parts: SessionParts, finishedEpochs: FinishedEpochs, stats: ReportStats) {
+    this.#parts = parts;
     this.#finishedEpochs = finishedEpochs;
     this.#stats = stats;
-    options.outbox.onItem = (urgent, expectsWrite) => this.#onItem(urgent, expectsWrite);
+    parts.outbox.onItem = (urgent, expectsWrite) => this.#onItem(urgent, expectsWrite);
   }
 
   /** Runs until `signal` is aborted, or until this manager does not accept reports any more. */
@@ -70,7 +73,7 @@ export class ReportSender {
     { session }: RegisterResponse,
     signal: AbortSignal,
   ): Promise<ReportsEnd> {
-    const { outbox, clock, random } = this.#options;
+    const { outbox, clock, random } = this.#parts;
     signal.addEventListener('abort', () => this.#wakeSoon(), { once: true });
 
     let failures = 0;
@@ -81,7 +84,7 @@ export class ReportSender {
 
       const items = outbox.take(this.#maxItems, MAX_REPORT_BYTES);
       this.#sentAt = clock.nowMs();
-      const { nodeId, connection } = this.#options;
+      const { nodeId, connection } = this.#parts;
       const body = this.#createBody(session, items);
       const input = { params: { id: nodeId }, query: {}, body };
 
@@ -90,7 +93,7 @@ export class ReportSender {
         signal,
       });
       if (result.kind === 'ok' && result.response.verdicts.length === items.length) {
-        if (body.volumes !== undefined) this.#options.volumes.generations.acknowledge(body.volumes);
+        if (body.volumes !== undefined) this.#parts.volumes.generations.acknowledge(body.volumes);
         this.#onResponse(items, result.response);
         failures = 0;
         continue;
@@ -119,14 +122,14 @@ export class ReportSender {
 
   /** A report also carries the new write counters of volumes, and the run times of handlers. */
   #createBody(session: RegisterResponse['session'], items: ReportedItem[]) {
-    const volumes = this.#options.volumes.generations.listUnreported();
-    const runTimes = this.#options.attempts.prefetched.takeRunTimes();
+    const volumes = this.#parts.volumes.generations.listUnreported();
+    const runTimes = this.#parts.attempts.prefetched.takeRunTimes();
     return { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
   }
 
   #onResponse(items: readonly ReportedItem[], response: ReportsResponse): void {
     const { verdicts, revision } = response;
-    const { attempts, outbox, logger } = this.#options;
+    const { attempts, outbox, logger } = this.#parts;
     this.#stats.reports++;
     this.#stats.items += items.length;
     this.#maxItems = Math.min(MAX_REPORT_ITEMS, this.#maxItems * 2);
@@ -154,7 +157,7 @@ export class ReportSender {
     items: readonly ReportedItem[],
     result: RequestResult<'reportNode'>,
   ): ReportsEnd | null {
-    const { connection, logger } = this.#options;
+    const { connection, logger } = this.#parts;
     if (result.kind === 'unreachable') {
       connection.markFailed(leader, describeFailure(result));
       return 'lost';
@@ -204,7 +207,7 @@ export class ReportSender {
    * other rejected item is dropped at once.
    */
   #replaceOrDrop(item: ReportedItem, detail: string): void {
-    const { outbox, logger } = this.#options;
+    const { outbox, logger } = this.#parts;
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
 
@@ -238,14 +241,14 @@ export class ReportSender {
   #waitForItems(): Promise<void> {
     return new Promise((resolve) => {
       this.#endWait = resolve;
-      if (this.#options.outbox.size > 0) this.#wakeSoon();
+      if (this.#parts.outbox.size > 0) this.#wakeSoon();
     });
   }
 
   /** Sends urgent items on the next iteration. PERF: only the other items need a timer. */
   #onItem(urgent: boolean, expectsWrite = false): void {
     if (this.#endWait === null) return;
-    const { clock, connection } = this.#options;
+    const { clock, connection } = this.#parts;
     const waitsFrom = expectsWrite ? clock.nowMs() : this.#sentAt;
     const waitMs = urgent
       ? 0
@@ -257,7 +260,7 @@ export class ReportSender {
   #wakeSoon(): void {
     this.#progressTimer?.cancel();
     this.#progressTimer = null;
-    if (this.#endWait !== null) this.#options.clock.soon(this.#endWait);
+    if (this.#endWait !== null) this.#parts.clock.soon(this.#endWait);
     this.#endWait = null;
   }
 }

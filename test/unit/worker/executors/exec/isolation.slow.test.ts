@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../../../src/model/task.js';
 import { systemClock } from '../../../../../src/shared/clock.js';
 import { type Logger, silentLogger } from '../../../../../src/shared/logger.js';
+import { systemRandom } from '../../../../../src/shared/random.js';
 import { createExecutors } from '../../../../../src/worker/create-executors.js';
 import { ExecExecutor, type ExecOptions } from '../../../../../src/worker/executors/exec/exec.js';
 import { chooseExecUser } from '../../../../../src/worker/executors/exec/exec-user.js';
@@ -202,18 +203,19 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
       log: (level, message) => void (level === 'warn' && warnings.push(message)),
     };
     const workerOptions = {
-      nodeId: 'n',
       managers: ['https://127.0.0.1:1'],
       token: 'token',
       ...options,
     };
-    const { execUser, isolation, close } = createExecutors(
-      workerOptions,
-      new Devices({}),
-      () => 'n',
-      systemClock,
+    const { execUser, isolation, close } = createExecutors({
+      options: { ...workerOptions, nodeId: 'n' },
+      nodeId: 'n',
+      devices: new Devices({}),
+      clock: systemClock,
+      random: systemRandom,
       logger,
-    );
+      reregister() {},
+    });
     await isolation;
     close();
     return { user: execUser?.name ?? null, warnings: warnings.join('\n') };

@@ -6,11 +6,9 @@ import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
 import { type LevelStorage, openLevelStorage } from '../../storage/level-storage.js';
 import { PeerStore, recordBoot } from '../../storage/peer-book.js';
-import type { Storage } from '../../storage/storage.js';
 import { PAYLOAD_RANGE } from '../cluster/codec/records.js';
 import { FinishedPreload } from '../cluster/state/restore.js';
 import { backlogBytes } from '../cluster/state/usage.js';
-import type { Histogram } from '../metrics/histogram.js';
 import { randomString, uuidBytes } from '../shared/random.js';
 import type { ClusterIdentity } from './bootstrap/bootstrapper.js';
 import { type ManagerContext, RetiredError } from './lifecycle.js';
@@ -24,7 +22,6 @@ import type { ManagerConfig } from './shared/config.js';
 import { DiskWatch } from './shared/disk-watch.js';
 import { isHostUnavailable, listenError } from './shared/listen-error.js';
 import { warnOfSmallHeap } from './sizing.js';
-import { createWriteHistogram, timedStorage } from './timed-storage.js';
 
 /** A disk's new membership in its cluster (bootstrap/). */
 export type FirstStart = Pick<ClusterIdentity, 'bootstrap' | 'known'>;
@@ -33,8 +30,6 @@ export interface ReplicaParts {
   readonly replica: Replica;
   readonly transport: TcpTransport;
   readonly disk: DiskWatch;
-  /** The durations of the writes to the disk. */
-  readonly writeSeconds: Histogram;
 }
 
 /** `first` is undefined on a restart. Rejects with StorageError, ListenError or RetiredError. */
@@ -47,9 +42,7 @@ export async function startReplica(
   const peerStore = openPeerStore(context, first);
   const preload = new FinishedPreload();
   const bootstrap = first?.bootstrap ?? restartConfiguration(config.serverId, peerStore.book);
-  const opened = await openStorage(context, bootstrap, preload);
-  const writeSeconds = createWriteHistogram();
-  const storage: Storage = timedStorage(opened, clock, writeSeconds);
+  const storage = await openStorage(context, bootstrap, preload);
 
   // Once the replica runs, it closes the storage and the transport.
   let running = false;
@@ -71,7 +64,7 @@ export async function startReplica(
     {
       backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
       hasPeers: () => members.managers.length > 1,
-      compactor: opened.compactor,
+      compactor: storage.compactor,
     },
   );
   await disk.start();
@@ -101,7 +94,7 @@ export async function startReplica(
   running = true;
   lifecycle.onStop(() => replica.stop());
 
-  return { replica, transport, disk, writeSeconds };
+  return { replica, transport, disk };
 }
 
 /** Opens what this disk knows of the managers: their address book, and their latest boots. */

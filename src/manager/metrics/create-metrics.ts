@@ -1,4 +1,3 @@
-import type { Histogram } from '../../metrics/histogram.js';
 import { MetricsPage } from '../../metrics/page.js';
 import type { Clock } from '../../shared/clock.js';
 import type { AlertSources } from '../alerts/sources.js';
@@ -24,7 +23,6 @@ export interface MetricsSources extends AlertSources {
   readonly responses: Replies['counts'];
   /** Null until the HTTP server is loaded. */
   readonly http: () => HttpStats | null;
-  readonly writeSeconds: Histogram;
   readonly notifier?: Notifier;
   readonly disk: DiskWatch;
   readonly version: string;
@@ -52,7 +50,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addLeaderMetrics(page, replica, clock);
   addBackupMetrics(page, sources);
   addNotificationMetrics(page, replica, sources.notifier);
-  addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
+  addStorageMetrics(page, replica, sources.disk);
   addPeerMetrics(page, replica, sources.transport);
   addHttpMetrics(page, sources.http, sources.responses);
   addProcessMetrics(page, replica, clock);

@@ -1,4 +1,3 @@
-import type { Histogram } from '../../metrics/histogram.js';
 import type { MetricsPage } from '../../metrics/page.js';
 import type { Replica } from '../replica/replica.js';
 import type { DiskWatch } from '../shared/disk-watch.js';
@@ -8,9 +7,8 @@ export function addStorageMetrics(
   { counter, gauge, register }: MetricsPage,
   replica: Replica,
   disk: DiskWatch,
-  writeSeconds: Histogram,
 ): void {
-  register(writeSeconds);
+  register(replica.writeSeconds);
   counter(
     'storage_write_bytes_total',
     'Bytes of log entries written',

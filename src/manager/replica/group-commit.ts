@@ -2,6 +2,8 @@ import type { WriteRequest } from '../../../raft/effects.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import type { StateChange, Storage } from '../../../storage/storage.js';
+import { Histogram } from '../../metrics/histogram.js';
+import type { Clock } from '../../shared/clock.js';
 
 /** Changed records of the state, and the log position of the state that contains them. */
 export interface StateWrite {
@@ -40,7 +42,13 @@ export interface GroupCommitHost {
  */
 export class GroupCommit {
   readonly stats = { writes: 0, entries: 0, entryBytes: 0 };
+  readonly seconds = new Histogram(
+    'storage_write_duration_seconds',
+    'How long synced writes to the data directory took',
+    [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10],
+  );
   readonly #storage: Storage;
+  readonly #clock: Clock;
   readonly #host: GroupCommitHost;
   #queue: WriteRequest[] = [];
   #writing: Promise<void> | null = null;
@@ -48,8 +56,9 @@ export class GroupCommit {
   /** The callers of `forceWrite` that wait for the next batch. */
   readonly #forced: (() => void)[] = [];
 
-  constructor(storage: Storage, host: GroupCommitHost) {
+  constructor(storage: Storage, clock: Clock, host: GroupCommitHost) {
     this.#storage = storage;
+    this.#clock = clock;
     this.#host = host;
   }
 
@@ -93,8 +102,10 @@ export class GroupCommit {
     };
 
     this.#host.writeStarted();
+    const startedAt = this.#clock.nowMs();
     this.#writing = this.#storage.write(batch).then(
       () => {
+        this.seconds.observe((this.#clock.nowMs() - startedAt) / 1000);
         this.#writing = null;
         for (const resolve of forced) resolve();
         this.#count(requests);

@@ -295,6 +295,11 @@ export class Replica {
     return collectStats(this.#parts);
   }
 
+  /** The durations of the writes to the disk. */
+  get writeSeconds() {
+    return this.#parts.groupCommit.seconds;
+  }
+
   /**
    * The Unix time in milliseconds according to the majority, since the local clock may be wrong.
    */

@@ -147,7 +147,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
 
   const transferTimeoutMs = 2 * electionTimeoutMs;
   const transfer = new LeadershipTransfer(context, transferTimeoutMs);
-  const groupCommit = new GroupCommit(storage, {
+  const groupCommit = new GroupCommit(storage, clock, {
     takeState: () => machine.takeWrite(),
     takeCompaction: () => machine.takeCompaction(snapshotSender.sending),
     writeStarted: () => leaderChanges.writes.start(),

@@ -3,8 +3,6 @@ import { Replies } from '../../../src/manager/api/http/replies.js';
 import { LocalServer } from '../../../src/manager/api/local.js';
 import { createMetrics } from '../../../src/manager/metrics/create-metrics.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
-import { createWriteHistogram } from '../../../src/manager/timed-storage.js';
-import type { Histogram } from '../../../src/metrics/histogram.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { silentLogger } from '../../../src/shared/logger.js';
@@ -19,7 +17,7 @@ import { Recording, SCRAPE_MS } from './recording.js';
 export const JOB = { run: { type: 'handler', name: 'work' } } as const;
 
 /** The API and the metrics of a manager. The figures of the peer port are not in any query. */
-function createShell(manager: VirtualManager, writeSeconds: Histogram) {
+function createShell(manager: VirtualManager) {
   const {
     replica,
     handlers,
@@ -32,7 +30,6 @@ function createShell(manager: VirtualManager, writeSeconds: Histogram) {
   const page = createMetrics({
     replica,
     clock,
-    writeSeconds,
     version: 'test',
     responses: replies.counts,
     config: manager.config,
@@ -57,18 +54,10 @@ function createShell(manager: VirtualManager, writeSeconds: Histogram) {
 export class ScrapedCluster extends ServiceCluster {
   readonly recording = new Recording(this.sim.leader.process.clock.wallMs() + SCRAPE_MS);
   readonly #shells = new Map<Replica, ReturnType<typeof createShell>>();
-  #writes: Histogram[] = [];
   #dueMs = this.nowMs;
 
   static async start(options: VirtualClusterOptions): Promise<ScrapedCluster> {
-    const writes: Histogram[] = [];
-    const timeWrites = (id: number): Histogram => {
-      writes[id] = createWriteHistogram();
-      return writes[id];
-    };
-    const cluster = new ScrapedCluster(await VirtualCluster.open({ ...options, timeWrites }));
-    cluster.#writes = writes;
-    return cluster;
+    return new ScrapedCluster(await VirtualCluster.open(options));
   }
 
   /** Lets `minutes` pass, and records a scrape of all managers every `SCRAPE_MS`. */
@@ -127,9 +116,7 @@ export class ScrapedCluster extends ServiceCluster {
   }
 
   #getShell(manager: VirtualManager) {
-    const shell =
-      this.#shells.get(manager.replica) ??
-      createShell(manager, this.#writes[manager.id] as Histogram);
+    const shell = this.#shells.get(manager.replica) ?? createShell(manager);
     this.#shells.set(manager.replica, shell);
     return shell;
   }

@@ -24,8 +24,6 @@ import type {
 import { Replica } from '../../../src/manager/replica/replica.js';
 import type { DivergenceStore } from '../../../src/manager/replica/wiring.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
-import { timedStorage } from '../../../src/manager/timed-storage.js';
-import type { Histogram } from '../../../src/metrics/histogram.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import { getNewestVersion } from '../../../src/model/versions.js';
 import { problem, QuorateError } from '../../../src/protocol/errors.js';
@@ -70,8 +68,6 @@ export interface VirtualClusterOptions {
   readonly raft?: Partial<RaftOptions>;
   /** Returns how long the next write to a manager's disk takes. The default is 1 ms. */
   readonly writeMs?: (id: number) => number;
-  /** Returns the histogram for the writes of a manager that starts. */
-  readonly timeWrites?: (id: number) => Histogram;
   /** Plays the receivers of notifications. Without it, the managers send no notifications. */
   readonly send?: (id: number) => Send;
   /** Plays the uploader of the cluster's backups. Without it, `createBackup` is refused. */
@@ -228,10 +224,9 @@ export class VirtualCluster {
       directory.versions.record(config.serverId, getNewestVersion(directory.versions.own));
 
     manager.fatal = null;
-    const writeSeconds = this.#options.timeWrites?.(manager.id);
     manager.replica = new Replica({
       config: manager.config,
-      storage: writeSeconds ? timedStorage(storage, process.clock, writeSeconds) : storage,
+      storage,
       transport,
       members: directory,
       clock: process.clock,

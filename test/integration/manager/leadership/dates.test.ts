@@ -15,7 +15,6 @@ import { taskView } from '../../../../src/cluster/queries/views.js';
 import { WallClocks } from '../../../../src/manager/leadership/wall-clocks.js';
 import { createMetrics } from '../../../../src/manager/metrics/create-metrics.js';
 import { withLinks } from '../../../../src/manager/tasks/dependencies.js';
-import { createWriteHistogram } from '../../../../src/manager/timed-storage.js';
 import { downtimeSince, toClusterTime, toWallTime } from '../../../../src/model/dates.js';
 import { taskId } from '../../../../src/model/ids.js';
 import { nextDueMs } from '../../../../src/scheduler/timers.js';
@@ -253,7 +252,6 @@ t.test(
             replica,
             clock: process.clock,
             version: '1',
-            writeSeconds: createWriteHistogram(),
           } as never);
           const seconds = Number(
             (await page.scrape('quorate_tasks_longest_wait_seconds')).split(' ').at(-1),

@@ -72,14 +72,11 @@ export function createApi(
   const notifier = startNotifier(context, alertSources);
 
   const handlers = createHandlers({
+    ...context,
     ...alertSources,
     notifier,
     call,
     workerRequests,
-    clock,
-    random,
-    logger,
-    version,
     retire,
     ring: keyring,
   });

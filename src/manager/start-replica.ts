@@ -37,7 +37,7 @@ export async function startReplica(
   context: ManagerContext,
   first: FirstStart | undefined,
 ): Promise<ReplicaParts> {
-  const { config, lifecycle, logger, clock, random } = context;
+  const { config, lifecycle, logger, clock } = context;
 
   const peerStore = openPeerStore(context, first);
   const preload = new FinishedPreload();
@@ -71,15 +71,12 @@ export async function startReplica(
   lifecycle.onStop(() => disk.close());
 
   const replica = new Replica({
-    config,
+    ...context,
     storage,
     preload,
     onLoadProgress: warnOfSmallHeap(config, logger),
     transport,
     members,
-    clock,
-    random,
-    logger,
     disk: () => disk.space,
     divergenceStore: peerStore,
     onFatal: lifecycle.fail,

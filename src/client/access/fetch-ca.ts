@@ -95,6 +95,13 @@ export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
   return result;
 }
 
+/** Null if no manager responds. Unauthenticated, so use the result only as a reason to abort. */
+export async function probeCluster(address: string, timeoutMs: number) {
+  const result = await callUnverified(address, 'getLeader', { timeoutMs });
+  const isValid = result.kind === 'ok' && typeof result.response?.cluster?.id === 'string';
+  return isValid ? result.response : null;
+}
+
 function isCaCertificate(text: string): boolean {
   try {
     return parseCertificate(text).ca;

@@ -3,7 +3,7 @@
  * usually private, so each machine of the file tries them as well as the user's computer.
  */
 import type { AddressInfo } from 'node:net';
-import { callUnverified } from '../../client/access/fetch-ca.js';
+import { probeCluster } from '../../client/access/fetch-ca.js';
 import type { ResponseOf } from '../../protocol/http.js';
 import { openRelay } from '../api.js';
 import type { Host } from '../machines/host.js';
@@ -30,7 +30,7 @@ export async function findOldManagers(
 
   // For each host, `openByHost` has the indexes of the targets whose ports are open from there.
   const [directAnswers, openByHost] = await Promise.all([
-    Promise.all(targets.map(({ api }) => ask(api))),
+    Promise.all(targets.map(({ api }) => probeCluster(api, ANSWER_MS))),
     Promise.all(hosts.map((host) => findOpen(host, targets))),
   ]);
 
@@ -41,7 +41,8 @@ export async function findOldManagers(
       if (host !== undefined) {
         // The relay is a local port that leads to the manager through the host's SSH connection.
         const relay = await openRelay(host, `exec 3<>/dev/tcp/${address}/${port}`);
-        relayedAnswer = await ask(`${scheme}://127.0.0.1:${(relay.address() as AddressInfo).port}`);
+        const relayUrl = `${scheme}://127.0.0.1:${(relay.address() as AddressInfo).port}`;
+        relayedAnswer = await probeCluster(relayUrl, ANSWER_MS);
         relay.close();
       }
 
@@ -54,11 +55,4 @@ export async function findOldManagers(
       return { name, api, state: isOpenButSilent ? 'hanging' : 'gone' };
     }),
   );
-}
-
-/** Nothing proves who has answered, so an answer may only ever be a reason not to restore. */
-async function ask(url: string): Promise<Answer | null> {
-  const result = await callUnverified(url, 'getLeader', { timeoutMs: ANSWER_MS });
-  const isValid = result.kind === 'ok' && typeof result.response?.cluster?.id === 'string';
-  return isValid ? result.response : null;
 }

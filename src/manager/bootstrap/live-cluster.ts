@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import type { Configuration } from '../../../raft/entry.js';
 import { majority } from '../../../raft/quorum.js';
 import { JOINING, KEYS } from '../../../storage/directory.js';
-import { callUnverified } from '../../client/access/fetch-ca.js';
+import { probeCluster } from '../../client/access/fetch-ca.js';
 import { getSocketPath } from '../../client/transport/unix-socket.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import type { Logger } from '../../shared/logger.js';
@@ -51,16 +51,6 @@ export class ClusterExistsError extends Error {
   }
 }
 
-/** Null if no manager responds. Unauthenticated, so use the result only as a reason to abort. */
-async function probe(
-  address: string,
-  timeoutMs: number,
-): Promise<{ readonly clusterId: string; readonly hasLeader: boolean } | null> {
-  const result = await callUnverified(address, 'getLeader', { timeoutMs });
-  if (result.kind !== 'ok' || typeof result.response?.cluster?.id !== 'string') return null;
-  return { clusterId: result.response.cluster.id, hasLeader: result.response.leader != null };
-}
-
 /** One of these managers that belongs to a cluster. Null if all are empty or unreachable. */
 export async function findExistingMember(
   managers: readonly { readonly name: string; readonly api: string }[],
@@ -75,9 +65,9 @@ export async function findExistingMember(
 }
 
 async function probeMember(name: string, api: string): Promise<ExistingMember | null> {
-  const found = await probe(api, QUORUM_TIMEOUT_MS);
+  const found = await probeCluster(api, QUORUM_TIMEOUT_MS);
   if (found === null) return null;
-  return { name, api, clusterId: found.clusterId.slice(0, MAX_CLUSTER_ID_LENGTH) };
+  return { name, api, clusterId: found.cluster.id.slice(0, MAX_CLUSTER_ID_LENGTH) };
 }
 
 /** Rejects with ClusterRunningError if a manager knows a leader, or a quorum responds. */
@@ -89,12 +79,12 @@ export async function requireNoQuorum(
   const all = await Promise.all(
     parseAddressBook(configuration).managers.map(async (entry) => ({
       ...entry,
-      ...(await probe(entry.api, QUORUM_TIMEOUT_MS)),
+      answer: await probeCluster(entry.api, QUORUM_TIMEOUT_MS),
     })),
   );
 
-  const running = all.filter((manager) => manager.clusterId === clusterId);
-  const knowsLeader = running.some(({ hasLeader }) => hasLeader);
+  const running = all.filter(({ answer }) => answer?.cluster.id === clusterId);
+  const knowsLeader = running.some(({ answer }) => answer?.leader != null);
   const runningVoters = running.filter(({ id }) => voters.includes(id));
   const hasQuorum = knowsLeader || runningVoters.length >= majority(voters.length);
   if (!hasQuorum) return;
@@ -189,11 +179,11 @@ async function holdsBackupsOf(directory: string, clusterId: string): Promise<boo
  */
 export async function requireOwnAddress({ at, listen }: ManagerSettings): Promise<void> {
   if (await listensOn(at.api, listen.api)) return;
-  const other = await probe(at.api, ADVERTISE_TIMEOUT_MS);
+  const other = await probeCluster(at.api, ADVERTISE_TIMEOUT_MS);
   if (other === null) return;
   throw new ListenError(
     'addressInUse',
-    `this manager would advertise ${at.api}, where another manager of cluster ${other.clusterId} is running: give --advertise with an address of its own`,
+    `this manager would advertise ${at.api}, where another manager of cluster ${other.cluster.id} is running: give --advertise with an address of its own`,
   );
 }
 

@@ -6,6 +6,7 @@ import type { Command } from '../../../../model/command.js';
 import type { Service } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { randomString } from '../../../../shared/random.js';
+import { createSerialQueue } from '../../../../shared/serial-queue.js';
 import {
   checkVersionRights,
   listVisibleServices,
@@ -38,7 +39,7 @@ export function serviceHandlers(options: HandlersOptions) {
   };
 
   const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
-  let lastApply: Promise<unknown> = Promise.resolve();
+  const enqueueApply = createSerialQueue();
 
   return implement({
     // Apply one file at a time, so that each file is compared with the result of the previous file.
@@ -46,12 +47,10 @@ export function serviceHandlers(options: HandlersOptions) {
       const { caller = null } = context;
       if (query.dryRun === 'true') return applyManifest(options, body, query, caller);
 
-      const result = lastApply.then(() => {
+      return enqueueApply(() => {
         const call = identifyCall(context, `apply ${body.name ?? ''}`);
         return applyManifest(options, body, query, caller, call);
       });
-      lastApply = result.catch(() => {});
-      return result;
     },
 
     listServices: async ({ query }, { caller = null }) => {

@@ -18,6 +18,7 @@ import type { ApplicationHosts } from '../../../../model/services/addresses.js';
 import type { ContainerRun } from '../../../../model/task.js';
 import { groupBy } from '../../../../model/util/multimap.js';
 import type { Logger } from '../../../../shared/logger.js';
+import { createSerialQueue } from '../../../../shared/serial-queue.js';
 import type { ContainerSummary } from '../api-types.js';
 import { DockerApiError, type DockerClient } from '../client.js';
 import { PolicyError } from '../policy.js';
@@ -105,9 +106,9 @@ export class ApplicationNetworks {
   /** The networks in which an address may have to be handed over. */
   readonly #unsettled = new Set<string>();
   /** The changes of this worker are made one at a time. */
-  #changes: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = createSerialQueue();
   /** The hosts files have their own queue, because a change may wait long for a silent engine. */
-  #fileChanges: Promise<unknown> = Promise.resolve();
+  readonly #enqueueFileChange = createSerialQueue();
   /** Whether the engine has stopped answering the worker's requests. */
   #isEngineSilent = false;
   #isPodman = false;
@@ -366,18 +367,6 @@ export class ApplicationNetworks {
     const range = usual ?? (await this.#findRange(network));
     if (range?.Subnet === undefined) throw new Error(`network ${network} has no gateway`);
     return range.Gateway || getFirstHost(range.Subnet);
-  }
-
-  #enqueue<Result>(change: () => Promise<Result>): Promise<Result> {
-    const result = this.#changes.then(change);
-    this.#changes = result.catch(() => {});
-    return result;
-  }
-
-  #enqueueFileChange<Result>(change: () => Promise<Result>): Promise<Result> {
-    const result = this.#fileChanges.then(change);
-    this.#fileChanges = result.catch(() => {});
-    return result;
   }
 
   #enqueueAndLogFailure(change: () => Promise<void>): Promise<void> {

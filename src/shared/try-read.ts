@@ -1,5 +1,5 @@
 /* Reads what may be missing or damaged, for callers that treat every failure alike. */
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 
 /** Returns null if the file cannot be read. */
 export function tryReadFile(path: string): string | null {
@@ -16,6 +16,15 @@ export function tryReadDirectory(path: string): string[] {
     return readdirSync(path);
   } catch {
     return [];
+  }
+}
+
+/** Returns the id of the user who owns a path, or null if the path cannot be examined. */
+export function tryReadOwner(path: string): number | null {
+  try {
+    return statSync(path).uid;
+  } catch {
+    return null;
   }
 }
 

@@ -1,6 +1,7 @@
-import { readdirSync, statSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { POSITION, RETIRED } from '../../../storage/directory.js';
+import { tryReadOwner } from '../../shared/try-read.js';
 import { ConfigError } from '../shared/config.js';
 
 const ROOT_UID = 0;
@@ -12,7 +13,7 @@ const ROOT_UID = 0;
 export function requireOwner(directory: string): void {
   // Every directory with data has the file POSITION, so that file's owner stands for the data.
   if (process.geteuid?.() === ROOT_UID)
-    requireOwnedByRoot(directory, findOwner(join(directory, POSITION)));
+    requireOwnedByRoot(directory, tryReadOwner(join(directory, POSITION)));
 }
 
 /**
@@ -23,23 +24,15 @@ export function requireOwnerOfEmpty(directory: string): void {
   if (process.geteuid?.() !== ROOT_UID) return;
   // The data of an earlier manager is kept in a subfolder whose name begins with RETIRED.
   const hasRunAsRoot = readdirSync(directory).some(
-    (name) => name.startsWith(RETIRED) && findOwner(join(directory, name)) === ROOT_UID,
+    (name) => name.startsWith(RETIRED) && tryReadOwner(join(directory, name)) === ROOT_UID,
   );
-  if (!hasRunAsRoot) requireOwnedByRoot(directory, findOwner(directory));
+  if (!hasRunAsRoot) requireOwnedByRoot(directory, tryReadOwner(directory));
 }
 
+/** `uid` is null if the path does not exist, or if opening it later will report the problem. */
 function requireOwnedByRoot(directory: string, uid: number | null): void {
   if (uid === null || uid === ROOT_UID) return;
   throw new ConfigError(
     `${directory} belongs to user ${uid}, whose manager could not open the files that root writes: run this with sudo -u '#${uid}'. If the manager runs as root, chown -R root the directory first`,
   );
-}
-
-function findOwner(path: string): number | null {
-  try {
-    return statSync(path).uid;
-  } catch {
-    // Either the path does not exist, or opening it later will report the problem.
-    return null;
-  }
 }

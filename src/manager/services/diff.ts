@@ -1,5 +1,6 @@
 /** Computes the differences that `quorate apply` shows, such as `replicas` going from 2 to 3. */
 
+import { isFields } from '../../client/short-forms.js';
 import { isSame } from '../../cluster/queries/services/services.js';
 import { HIDDEN } from '../../model/access/credentials.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
@@ -22,10 +23,7 @@ export function chooseAction(isNew: boolean, isChanged: boolean): Change['action
 
 /** A section is a field with fields of its own, such as `healthCheck`. */
 const isSection = (value: unknown): value is Record<string, unknown> =>
-  typeof value === 'object' &&
-  value !== null &&
-  !Array.isArray(value) &&
-  !(value instanceof RawNumber);
+  isFields(value) && !(value instanceof RawNumber);
 
 /** What a diff knows about a field: its default, whether it is a duration, and its own fields. */
 export interface Shape {

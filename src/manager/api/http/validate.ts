@@ -6,6 +6,7 @@
 
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
+import { isFields } from '../../../client/short-forms.js';
 import { didYouMean } from '../../../protocol/did-you-mean.js';
 import type { FieldPath, FieldProblem } from '../../../protocol/errors.js';
 
@@ -32,7 +33,7 @@ export function compilePruner(schema: TSchema): Pruner | null {
     const pruners = anyOf.map(compilePruner);
     if (pruners.every((prune) => prune === null)) return null;
     const fits = (branch: JsonSchema, value: unknown): boolean =>
-      matchesType(branch, value) && (!isObject(value) || tagsMatch(branch, value));
+      matchesType(branch, value) && (!isFields(value) || tagsMatch(branch, value));
     return (value) => {
       const index = anyOf.findIndex((branch) => fits(branch, value));
       pruners[index]?.(value);
@@ -44,7 +45,7 @@ export function compilePruner(schema: TSchema): Pruner | null {
       Object.entries(properties).map(([name, field]) => [name, compilePruner(field)]),
     );
     return (value) => {
-      if (!isObject(value)) return;
+      if (!isFields(value)) return;
       for (const name in value) {
         const prune = known.get(name);
         const isUnknownField = prune === undefined;
@@ -103,7 +104,7 @@ function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldPro
 
   switch (schema.type) {
     case 'object':
-      return isObject(value)
+      return isFields(value)
         ? objectMismatch(schema, value, path)
         : fail(`expected an object, got ${show(value)}`);
     case 'array':
@@ -209,7 +210,7 @@ function objectMismatch(
 function unionMismatch(union: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
   const candidates = listBranches(union).filter((branch) => matchesType(branch, value));
   const tag = findTag(candidates);
-  if (tag !== null && isObject(value)) {
+  if (tag !== null && isFields(value)) {
     const branch = candidates.find((candidate) => tagsMatch(candidate, value));
     if (branch !== undefined) return mismatch(branch, value, path);
 
@@ -257,7 +258,7 @@ function tagsMatch(branch: JsonSchema, value: { readonly [key: string]: unknown 
 function matchesType(schema: JsonSchema, value: unknown): boolean {
   switch (schema.type) {
     case 'object':
-      return isObject(value);
+      return isFields(value);
     case 'array':
       return Array.isArray(value);
     case 'integer':
@@ -293,9 +294,6 @@ function expected(schema: JsonSchema, value: unknown): string {
   const suggestion = typeof value === 'string' ? didYouMean(value, words) : '';
   return `${text}, got ${show(value)}${suggestion}`;
 }
-
-const isObject = (value: unknown): value is { readonly [key: string]: unknown } =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
 
 function show(value: unknown): string {
   if (Array.isArray(value)) return 'an array';

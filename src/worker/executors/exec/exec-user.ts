@@ -3,8 +3,9 @@
  * worker's token and secrets. This file finds that user.
  */
 import { spawnSync } from 'node:child_process';
-import { readFileSync, statSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import type { Logger } from '../../../shared/logger.js';
+import { tryReadOwner } from '../../../shared/try-read.js';
 
 /** The user that programs run as, if that is not the worker's own. */
 export interface ExecUser {
@@ -102,7 +103,7 @@ function findUser(nameOrId: string): ExecUser | null {
     uid: Number(uid),
     gid: Number(gid),
     groups: groups.map(Number),
-    home: getOwnerUid(home) === Number(uid) ? home : null,
+    home: tryReadOwner(home) === Number(uid) ? home : null,
   };
 }
 
@@ -115,13 +116,5 @@ function passwdEntries(nameOrId: string): string {
     );
   } catch {
     return '';
-  }
-}
-
-function getOwnerUid(path: string): number | null {
-  try {
-    return statSync(path).uid;
-  } catch {
-    return null;
   }
 }

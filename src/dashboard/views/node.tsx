@@ -1,3 +1,4 @@
+import { formatFirst } from '../../model/text/counts.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { Ago, ErrorMessage, Meter, Section } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
@@ -81,12 +82,6 @@ const Meters = ({
   </Section>
 );
 
-function formatHandlers(handlers: readonly string[]): string {
-  const names = handlers.slice(0, MAX_HANDLERS).join(', ');
-  const more = handlers.length - MAX_HANDLERS;
-  return more > 0 ? `${names} and ${more} more` : names;
-}
-
 function Worker({ node }: { readonly node: NodeView }) {
   const { labels, capabilities, devices, secrets, queues, joinToken, metrics, crashes } = node;
   const handlers = capabilities?.handlers ?? [];
@@ -100,7 +95,7 @@ function Worker({ node }: { readonly node: NodeView }) {
     Devices: Object.entries(devices)
       .map(([kind, ids]) => `${kind}: ${ids.join(', ') || 'none available'}`)
       .join('; '),
-    Handlers: formatHandlers(handlers),
+    Handlers: formatFirst(handlers, MAX_HANDLERS),
     [handlers.length > 0 ? 'Also runs' : 'Runs']: kinds.join(', '),
     'Only queues': queues?.join(', '),
     Secrets: secrets.join(', '),

@@ -16,6 +16,7 @@ import { isCrashLooping } from '../../model/nodes/crashes.js';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.js';
 import { joinsNetwork } from '../../model/services/addresses.js';
 import type { Task } from '../../model/task.js';
+import { formatFirst } from '../../model/text/counts.js';
 import { formatDuration } from '../../model/text/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Leadership } from '../leadership/leadership.js';
@@ -121,9 +122,7 @@ export function computeLostNodeAlerts(query: AlertQuery): Alert[] {
       return isIntended ? { ...alert, level: 'warn' } : alert;
     });
 
-  const ids = lost.map(({ id }) => id);
-  const more = lost.length > MAX_NAMED_NODES ? ` and ${lost.length - MAX_NAMED_NODES} more` : '';
-  const names = `${ids.slice(0, MAX_NAMED_NODES).join(', ')}${more}`;
+  const names = formatFirst(lost, MAX_NAMED_NODES, ({ id }) => id);
   const text = `${lost.length} nodes are lost: ${names}. Work from a lost node is moved to other nodes.`;
   const alert = createAlert('nodeLost', null, text, 'nodes?text=lost');
   return [lost.every(isStoppedOnPurpose) ? { ...alert, level: 'warn' } : alert];

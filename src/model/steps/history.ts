@@ -10,6 +10,7 @@
  */
 
 import type { SerializedValue } from '../tasks/payload.js';
+import { formatFirst } from '../text/counts.js';
 import type { ClusterTime } from '../time.js';
 import type { Segment } from './stream.js';
 
@@ -193,15 +194,14 @@ export const isWait = (kind: EntryKind): kind is WaitKind => kind in WAIT_NOUNS;
 const MAX_DESCRIBED = 3;
 
 /** Such as `signal "packed", children "labels"`. */
-export function describeWaits(
+export const describeWaits = (
   waits: readonly { readonly kind: WaitKind; readonly name: string }[],
-): string {
-  const texts = waits
-    .slice(0, MAX_DESCRIBED)
-    .map(({ kind, name }) => `${WAIT_NOUNS[kind]} ${JSON.stringify(name)}`);
-  const more = waits.length - texts.length;
-  return texts.join(', ') + (more === 0 ? '' : ` and ${more} more`);
-}
+): string =>
+  formatFirst(
+    waits,
+    MAX_DESCRIBED,
+    ({ kind, name }) => `${WAIT_NOUNS[kind]} ${JSON.stringify(name)}`,
+  );
 
 const MAX_NAMED_SIGNALS = 10;
 

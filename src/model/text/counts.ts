@@ -11,9 +11,16 @@ export const formatCount = (value: number): string =>
 export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>
   `${formatCount(value)} ${value === 1 ? singular : plural}`;
 
-/** For example `node a`, or `nodes a, b, c and 2 more`. */
-export function formatNames(noun: string, names: readonly string[], maxNamed = 3): string {
-  const named = names.toSorted().slice(0, maxNamed).join(', ');
-  const more = names.length - maxNamed;
-  return `${noun}${names.length > 1 ? 's' : ''} ${named}${more > 0 ? ` and ${more} more` : ''}`;
+/** Lists the first `max` items, as in `a, b, c and 2 more`. */
+export function formatFirst<Item>(
+  items: readonly Item[],
+  max: number,
+  format: (item: Item) => string = String,
+): string {
+  const named = items.slice(0, max).map(format).join(', ');
+  return items.length > max ? `${named} and ${items.length - max} more` : named;
 }
+
+/** For example `node a`, or `nodes a, b, c and 2 more`. */
+export const formatNames = (noun: string, names: readonly string[], maxNamed = 3): string =>
+  `${noun}${names.length > 1 ? 's' : ''} ${formatFirst(names.toSorted(), maxNamed)}`;

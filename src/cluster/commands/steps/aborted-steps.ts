@@ -12,6 +12,7 @@ import type { TaskId } from '../../../model/ids.js';
 import { ABORTED_STEPS_FLAG } from '../../../model/steps/history.js';
 import type { HistoryHeader } from '../../../model/steps/stored-history.js';
 import type { Task } from '../../../model/task.js';
+import { formatFirst } from '../../../model/text/counts.js';
 import type { Reader } from '../../queries/workflows/workflows.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
 import { changeHeader, headerOf, putEntry, readEntry } from '../../state/steps/records.js';
@@ -89,11 +90,10 @@ export function describeAbortedSteps(
   ownerId: TaskId,
   retriedId: TaskId,
 ): string {
-  const names = steps.slice(0, MAX_NAMED_STEPS).map(({ name }) => JSON.stringify(name));
-  const more = steps.length > names.length ? ` and ${steps.length - names.length} more` : '';
+  const names = formatFirst(steps, MAX_NAMED_STEPS, ({ name }) => JSON.stringify(name));
   const noun = steps.length === 1 ? 'step' : 'steps';
   const owner = ownerId === retriedId ? '' : ` of its child ${ownerId}`;
   const command = `quorate retry ${ABORTED_STEPS_FLAG}`;
 
-  return `the ${noun} ${names.join(', ')}${more}${owner} returned after the cancel had aborted the signal, and may have done only part of the work. To run the ${noun} again: ${command} repeat ${retriedId}. To continue with what was returned: ${command} keep ${retriedId}. In the SDK, the option is abortedSteps`;
+  return `the ${noun} ${names}${owner} returned after the cancel had aborted the signal, and may have done only part of the work. To run the ${noun} again: ${command} repeat ${retriedId}. To continue with what was returned: ${command} keep ${retriedId}. In the SDK, the option is abortedSteps`;
 }

@@ -1,4 +1,5 @@
 import { X509Certificate } from 'node:crypto';
+import { formatFirst } from '../../../../model/text/counts.js';
 import { BACKDATE_MS } from '../../../keys/certificates.js';
 import type { Replica } from '../../../replica/replica.js';
 
@@ -39,8 +40,5 @@ export function listOldCaUsers(replica: Replica): string[] {
   };
   return Object.entries(users)
     .filter(([, names]) => names.length > 0)
-    .map(([what, names]) => {
-      const more = names.length > MAX_NAMED ? ` and ${names.length - MAX_NAMED} more` : '';
-      return `${what}: ${names.slice(0, MAX_NAMED).join(', ')}${more}`;
-    });
+    .map(([what, names]) => `${what}: ${formatFirst(names, MAX_NAMED)}`);
 }

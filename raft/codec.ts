@@ -240,6 +240,7 @@ function decodeBody(
         },
       };
     case 'timeoutNow':
+    case 'membershipRequest':
       return { type, from, to, term };
     case 'readIndexRequest':
     case 'repairRequest':
@@ -258,8 +259,6 @@ function decodeBody(
       return { type, from, to, term, context: reader.number(), lastIndex: reader.index() };
     case 'tailLost':
       return { type, from, to, term, lastIndex: reader.index() };
-    case 'membershipRequest':
-      return { type, from, to, term };
     case 'removed':
       return { type, from, to, term, index: reader.index(), indexTerm: reader.term() };
     default:

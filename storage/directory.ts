@@ -110,7 +110,7 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
     );
     return { ...directory, isNew: true };
   } catch (error) {
-    throw error instanceof StorageError ? error : openFailed(path, error);
+    throw toOpenError(path, error);
   }
 }
 
@@ -151,6 +151,9 @@ export const openFailed = (path: string, error: unknown): StorageError =>
     `The data directory ${path} cannot be opened: ${error instanceof Error ? error.message : error}. Check that it exists, that this user may write it, and that the disk is healthy and has free space.`,
     { cause: error },
   );
+
+export const toOpenError = (path: string, error: unknown): StorageError =>
+  error instanceof StorageError ? error : openFailed(path, error);
 
 /** Stores the reason why the database is damaged, in case its replacement is interrupted. */
 export const markDamaged = (directory: DataDirectory, text: string): Promise<void> =>

@@ -99,10 +99,9 @@ class Engine implements Storage {
     this.#nextSlot = opened.nextSlot;
     this.#nextGeneration = opened.nextGeneration;
 
-    const { identity, firstBoot, head, tail, configurations, damage } = opened;
+    const { identity, head, tail, configurations, damage } = opened;
     this.recovered = {
       identity,
-      firstBoot,
       hardState: head.hardState,
       base: head.base,
       lastIndex: head.lastIndex,
@@ -334,9 +333,7 @@ class Engine implements Storage {
   async openSnapshot({ mapValue, overlay }: SnapshotOptions = {}): Promise<LocalSnapshot> {
     this.#assertUsable();
     const device = this.#device;
-    const {
-      identity: { clusterId, incarnation },
-    } = this.recovered;
+    const { clusterId, incarnation } = this.recovered.identity;
 
     const view = device.readView();
     // Read the head from the view and not from memory, because the view may already include the

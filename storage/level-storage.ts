@@ -33,6 +33,7 @@ import {
   openFailed,
   prepareLockDirectory,
   quarantineDatabase,
+  toOpenError,
   unmarkDamaged,
 } from './directory.js';
 import { openStorage } from './engine.js';
@@ -89,15 +90,12 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
     return Object.assign(storage, { compactor: device.compactor, droppedTail: device.droppedTail });
   } catch (error) {
     await device.close().catch(() => undefined);
-    throw toOpenError(directory, error);
+    throw toOpenError(directory.path, error);
   }
 }
 
 const isDamageError = (error: unknown): error is StorageError =>
   error instanceof StorageError && error.code === 'storageDamaged';
-
-const toOpenError = ({ path }: DataDirectory, error: unknown): StorageError =>
-  error instanceof StorageError ? error : openFailed(path, error);
 
 const lockedError = (path: string, options?: ErrorOptions): StorageError =>
   new StorageError(
@@ -153,7 +151,7 @@ async function withLock<Result>(
       });
     return await work();
   } catch (error) {
-    throw toOpenError(directory, error);
+    throw toOpenError(directory.path, error);
   } finally {
     await lock?.close();
     await dropLock(directory);
@@ -193,7 +191,7 @@ async function openLevelDevice(
   }
 
   const positionFile = await PositionFile.open(directory).catch((error: unknown) => {
-    throw toOpenError(directory, error);
+    throw toOpenError(directory.path, error);
   });
   try {
     // The identity is checked first, because LevelDB changes its files as soon as it is opened.
@@ -331,7 +329,7 @@ async function findTornTails(
     const found = await inspectFiles(directory.databasePath, acknowledged, defer).catch(
       (error: NodeJS.ErrnoException) => {
         if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
-        throw toOpenError(directory, error);
+        throw toOpenError(directory.path, error);
       },
     );
     // A string describes damage.
@@ -396,22 +394,15 @@ class LevelDevice implements Device {
   readonly compactor: Compactor;
 
   constructor(parts: LevelDeviceParts) {
-    const {
-      directory,
-      database,
-      positionFile,
-      onSynced,
-      damage = null,
-      droppedTail = null,
-    } = parts;
-    this.droppedTail = droppedTail;
+    const { directory, database } = parts;
+    this.droppedTail = parts.droppedTail ?? null;
     this.deferral = parts.deferral ?? new DeferredTables(directory.databasePath, null);
     this.#directory = directory;
     this.#database = database;
     this.compactor = new Compactor(database as Database & Compactable, directory.isNew);
-    this.#positionFile = positionFile;
-    this.#onSynced = onSynced;
-    this.damage = damage;
+    this.#positionFile = parts.positionFile;
+    this.#onSynced = parts.onSynced;
+    this.damage = parts.damage ?? null;
   }
 
   get identityBytes(): Uint8Array | null {

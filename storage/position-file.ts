@@ -37,14 +37,9 @@ export class PositionFile {
   /** A second descriptor of the same file, whose writes are not synced. */
   readonly #bufferedFile: number;
 
-  private constructor(
-    syncedFile: SyncedFile,
-    bufferedFile: number,
-    content: Buffer,
-    identityBytes: Uint8Array,
-  ) {
-    this.#syncedFile = syncedFile;
-    this.#bufferedFile = bufferedFile;
+  private constructor(path: string, content: Buffer, identityBytes: Uint8Array) {
+    this.#syncedFile = new SyncedFile(path);
+    this.#bufferedFile = fs.openSync(path, fs.constants.O_RDWR);
     this.identityBytes = identityBytes;
     this.slots = [readBlock(content, 1), readBlock(content, 2)];
     this.note = readBlock(content, NOTE_BLOCK);
@@ -70,7 +65,7 @@ export class PositionFile {
   static async open(directory: DataDirectory): Promise<PositionFile> {
     const path = join(directory.path, POSITION);
     const content = await fsp.readFile(path);
-    const { identityBytes } = parsePositionFile(content);
+    const identityBytes = parseHeader(content);
     if (identityBytes === null) {
       throw unrepairable(
         damaged(`The header of the position file ${path} does not match its checksum`),
@@ -78,9 +73,7 @@ export class PositionFile {
       );
     }
 
-    const syncedFile = new SyncedFile(path);
-    const bufferedFile = fs.openSync(path, fs.constants.O_RDWR);
-    return new PositionFile(syncedFile, bufferedFile, content, identityBytes);
+    return new PositionFile(path, content, identityBytes);
   }
 
   async writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {

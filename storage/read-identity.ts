@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
-import { CREATING, isIgnored, openDirectory, openFailed, POSITION } from './directory.js';
+import { CREATING, isIgnored, openDirectory, POSITION, toOpenError } from './directory.js';
 import { PositionFile } from './position-file.js';
 import { decodeIdentity } from './recover.js';
-import { StorageError, type StorageIdentity } from './storage.js';
+import type { StorageIdentity } from './storage.js';
 
 /**
  * Reads the identity of a data directory without opening its database. Resolves to null if the
@@ -27,6 +27,6 @@ export async function readIdentity(location: string): Promise<StorageIdentity | 
       position.close();
     }
   } catch (error) {
-    throw error instanceof StorageError ? error : openFailed(path, error);
+    throw toOpenError(path, error);
   }
 }

@@ -24,8 +24,8 @@ import {
 } from '../raft/ids.js';
 import { type Device, toRange } from './device.js';
 import { type OpenHead, recordDroppedTail } from './dropped-tail.js';
-import { decodeHead, encodeHead, type Head, hashMeta, headHash } from './head.js';
-import type { ChainEnd } from './intact-log.js';
+import { decodeHead, encodeHead, type Head, headHash } from './head.js';
+import { type ChainEnd, createEmptyLog } from './intact-log.js';
 import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
 import {
   encodePosition,
@@ -83,7 +83,6 @@ export interface EngineOptions {
 /** The result of recovery. */
 export interface OpenResult extends OpenHead {
   readonly identity: StorageIdentity;
-  readonly firstBoot: boolean;
   /** The newest entries of the log, up to `maxTailBytes`. */
   readonly tail: readonly Entry[];
   readonly configurations: readonly IndexedConfiguration[];
@@ -144,7 +143,7 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
   if (device.identityBytes === null) return initializeDevice(device, options);
 
   const identity = verifyBothIdentities(identityBytes, device.identityBytes, options);
-  const { head, hash, slotSequence } = checkHead(device);
+  const { head, headHash: hash, slotSequence } = checkHead(device);
   const log = await checkLog(device, head, options.maxTailBytes);
   const skipped = device.deferral?.range ?? null;
   await verifyState(device, head, options.visitState?.(), skipped);
@@ -152,7 +151,6 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
 
   return {
     identity,
-    firstBoot: false,
     head,
     headHash: hash,
     slotSequence,
@@ -183,11 +181,7 @@ async function initializeDevice(device: Device, options: EngineOptions): Promise
     sequence: 1,
     previousHash: 0,
     hardState: { term: NO_TERM, vote: NO_SERVER, commit: NO_INDEX },
-    base,
-    baseHash: hashMeta(base),
-    lastIndex: NO_INDEX,
-    lastTerm: NO_TERM,
-    lastHash: hashMeta(base),
+    ...createEmptyLog(base),
     applied: base,
     generation: 1,
   };
@@ -207,7 +201,6 @@ async function initializeDevice(device: Device, options: EngineOptions): Promise
 
   return {
     identity,
-    firstBoot: true,
     head,
     headHash: hash,
     slotSequence: FIRST_SLOT_SEQUENCE,
@@ -289,11 +282,7 @@ function verifyBothIdentities(
   return identity;
 }
 
-function checkHead(device: Device): {
-  readonly head: Head;
-  readonly hash: number;
-  readonly slotSequence: number;
-} {
+function checkHead(device: Device): Pick<OpenHead, 'head' | 'headHash' | 'slotSequence'> {
   const encoded = device.get(HEAD_KEY, null);
   if (encoded === undefined) throw damaged('The head record is missing');
   const head = decodeHead(encoded);
@@ -314,7 +303,7 @@ function checkHead(device: Device): {
       `The head record says base ${head.base.index}, applied ${head.applied.index}, last entry ${head.lastIndex}: these contradict each other`,
     );
   }
-  return { head, hash, slotSequence: newest.slotSequence };
+  return { head, headHash: hash, slotSequence: newest.slotSequence };
 }
 
 function describeRelation({ sequence }: Head, position: Position): string {

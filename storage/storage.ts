@@ -56,7 +56,6 @@ export interface LogSize {
 /** The content of a directory when it was opened. */
 export interface RecoveredState {
   readonly identity: StorageIdentity;
-  readonly firstBoot: boolean;
   readonly hardState: HardState;
   /** The last compacted entry: the log begins after it. */
   readonly base: SnapshotMeta;

@@ -21,11 +21,7 @@ const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
  * buffers, they would all write and merge tables in the same seconds, which would slow down every
  * quorum. A manager that is alone gets at most 8 MiB.
  */
-export function writeBufferBytes(
-  server: ServerId,
-  diskBytes = LARGE_DISK_BYTES,
-  isAlone = false,
-): number {
+export function writeBufferBytes(server: ServerId, diskBytes: number, isAlone = false): number {
   const fraction = (server * GOLDEN_RATIO) % 1;
   // The buffer reaches its full size on a sixth of a large disk, which is about 7 GiB.
   const scale = Math.min(1, 6 * scaleFor(diskBytes));

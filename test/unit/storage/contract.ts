@@ -46,7 +46,6 @@ function firstBootAndIdentity(check: Check): void {
     const first = await home.open({ randomIncarnation });
     t.same(first.recovered, {
       identity: { clusterId: 'test-cluster', serverId: 1, incarnation: 'drawn 1' },
-      firstBoot: true,
       hardState: hard(0, 0, 0),
       base: meta(0, 0),
       lastIndex: 0,
@@ -68,7 +67,7 @@ function firstBootAndIdentity(check: Check): void {
       book: '',
     };
     const second = await home.open({ randomIncarnation, bootstrap: other });
-    t.equal(second.recovered.firstBoot, false);
+    t.equal(draws, 1, 'the second start is no first boot');
     t.equal(second.recovered.identity.incarnation, 'drawn 1', 'the incarnation is generated once');
     t.same(
       second.recovered.base.configuration,

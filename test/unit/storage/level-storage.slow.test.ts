@@ -220,21 +220,13 @@ t.test('an interrupted first boot is repeated', async (t) => {
     writeFileSync(join(directory, 'creating'), '');
 
     let storage = await open(directory, { randomIncarnation: () => what });
-    t.same(
-      [
-        storage.recovered.firstBoot,
-        storage.recovered.lastIndex,
-        storage.recovered.identity.incarnation,
-      ],
-      [true, 0, what],
-      what,
-    );
+    t.same([storage.recovered.lastIndex, storage.recovered.identity.incarnation], [0, what], what);
     t.notOk(existsSync(join(directory, 'creating')));
 
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 2, 1) }));
     await storage.close();
     storage = await open(directory);
-    t.same([storage.recovered.firstBoot, storage.recovered.lastIndex], [false, 2]);
+    t.same([storage.recovered.lastIndex, storage.recovered.identity.incarnation], [2, what]);
     t.same(show(await readAll(storage)).length, 2, 'nothing remains of the interrupted boot');
     await storage.close();
   }

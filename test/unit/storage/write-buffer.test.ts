@@ -12,11 +12,12 @@ import { batch, entry, OPTIONS } from '../../support/storage/builders.js';
 t.setTimeout(120_000);
 
 const MIB = 1 << 20;
+const LARGE_DISK_BYTES = 40 * 1024 * MIB;
 
 t.test('the managers of a cluster have clearly different write buffer sizes', (t) => {
   for (let first = 1; first <= 1000; first += 1) {
     const sizes = [0, 1, 2, 3, 4]
-      .map((at) => writeBufferBytes(serverId(first + at)))
+      .map((at) => writeBufferBytes(serverId(first + at), LARGE_DISK_BYTES))
       .sort((a, b) => a - b);
 
     if ((sizes[0] as number) < 6 * MIB || (sizes[4] as number) > 10 * MIB)
@@ -32,7 +33,7 @@ t.test('the managers of a cluster have clearly different write buffer sizes', (t
 t.test('a disk below 7 GiB has a smaller write buffer, down to about a fifth', (t) => {
   const share = (diskGiB: number): number => {
     const bytes = writeBufferBytes(serverId(1), diskGiB * 1024 * MIB);
-    const fullBytes = writeBufferBytes(serverId(1));
+    const fullBytes = writeBufferBytes(serverId(1), LARGE_DISK_BYTES);
     return Number((bytes / fullBytes).toFixed(4));
   };
 
@@ -80,7 +81,7 @@ async function measureBufferMiB(
 t.test("each manager's database uses its own write buffer size", async (t) => {
   for (const server of [1, 2, 3]) {
     const filled = await measureBufferMiB(t, server);
-    const expected = writeBufferBytes(serverId(server)) / MIB;
+    const expected = writeBufferBytes(serverId(server), LARGE_DISK_BYTES) / MIB;
     t.ok(
       filled >= expected && filled <= expected + 2,
       `server ${server}: after ${filled} MiB, expected ${expected.toFixed(1)}`,

@@ -6,7 +6,7 @@ import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { type Logger, stderrLogger } from '../shared/logger.js';
 import { packageVersion } from '../shared/package.js';
-import { type Random, systemRandom } from '../shared/random.js';
+import { systemRandom } from '../shared/random.js';
 import { openLocalSocket } from './api/workers/local-socket.js';
 import { type Api, asManager, createApi } from './create-api.js';
 import { trimHeap } from './heap-trim.js';
@@ -41,7 +41,6 @@ export interface RunningManager extends Pick<Api, 'local' | 'metrics'> {
 interface StartOptions {
   readonly logger?: Logger;
   readonly clock?: Clock;
-  readonly random?: Random;
   /** Null or absent without TLS. */
   readonly ring?: Keyring | null;
   /** API addresses to try for managers that are not where the address book says. */
@@ -63,7 +62,6 @@ export async function startManager(
   const {
     logger = stderrLogger('info', { manager: config.name }),
     clock = systemClock,
-    random = systemRandom,
     ring: keyring = null,
     first,
   } = options;
@@ -71,7 +69,7 @@ export async function startManager(
   const { listen } = config;
   const version = packageVersion();
   const lifecycle = new Lifecycle(logger);
-  const context = { config, keyring, lifecycle, logger, clock, random, version };
+  const context = { config, keyring, lifecycle, logger, clock, random: systemRandom, version };
   lifecycle.onStop(() => keyring?.close());
 
   try {

@@ -159,7 +159,6 @@ export class Leadership implements ControllerContext {
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
   readonly nodeFailures = new NodeFailures();
-  readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
   diskLevel: DiskLevel = 'ample';

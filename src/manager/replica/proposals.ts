@@ -90,7 +90,6 @@ export class Proposals {
   readonly stats = {
     proposals: 0,
     commands: 0,
-    batches: 0,
     rejected: 0,
     unknown: 0,
   };
@@ -206,7 +205,6 @@ export class Proposals {
       }
 
       appendedAny = true;
-      this.stats.batches += 1;
       this.#abandonFrom(appended.index);
       this.#inFlight.push({
         index: appended.index,

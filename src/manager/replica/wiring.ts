@@ -175,7 +175,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     () => core().isLeader || reads.isBusy || !waiters.isEmpty || !isRunning(),
   );
 
-  const snapshotStats = { received: 0, receiveFailures: 0, resumed: 0, installed: 0 };
+  const snapshotStats = { resumed: 0, installed: 0 };
   const snapshotHost: SnapshotHost = {
     ...context,
     stats: snapshotStats,
@@ -298,7 +298,7 @@ export function isBusy({ machine, groupCommit, proposals, reads, membership }: P
   return hasUnwritten || proposals.pendingCommands > 0 || reads.isBusy || membership.isBusy;
 }
 
-/** Counts since the process started; `leadership` counts since this leadership began. */
+/** Counts since the process started. */
 export function collectStats(parts: Parts) {
   const { counters, groupCommit, proposals, reads, snapshotStats, machine, waiters } = parts;
   const { leadership } = parts.role;
@@ -308,7 +308,6 @@ export function collectStats(parts: Parts) {
     storage: { ...groupCommit.stats },
     proposals: { ...proposals.stats },
     snapshots: { ...snapshotStats },
-    leadership: leadership === null ? null : { ...leadership.stats },
     pendingCommands: proposals.pendingCommands,
     pendingBytes: proposals.pendingBytes,
     readsServed: reads.served,

@@ -56,9 +56,9 @@ export function findOrphanedVariables(): string[] {
  * limit can only be read from the parent process, and only if the parent has the same hard limit
  * (`ulimit -n 4096; exec quorate worker` changes both).
  */
-export function getInitialFileLimit(parent: number = process.ppid): number | null {
+export function getInitialFileLimit(): number | null {
   const own = readFileLimits('self');
-  const parents = readFileLimits(parent);
+  const parents = readFileLimits(process.ppid);
   if (own === null || parents === null) return null;
 
   const wasRaised = parents.hard === own.hard && parents.soft < own.soft;

@@ -51,12 +51,11 @@ export function dateController({ host, time }: ControllerContext): Controller {
 }
 
 /** Advances the time in the log when a delay, a backoff or a deadline ends. */
-export const timerController = ({ stats }: ControllerContext): Controller => ({
+export const timerController = (): Controller => ({
   idleMs: (state, now) => (nextDueMs(state) ?? Number.POSITIVE_INFINITY) - now.cluster,
   *reconcile(state, now) {
     const dueAt = nextDueMs(state);
     if (dueAt === null || dueAt > now.cluster) return;
-    stats.ticks += 1;
     // If the last batch has left due timers unhandled, continue without waiting for the next tick.
     const { deadlines, nowMs } = state;
     const nextDeadlineAt = deadlines.first?.at ?? Number.POSITIVE_INFINITY;

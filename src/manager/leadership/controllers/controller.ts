@@ -83,20 +83,12 @@ export interface ControllerContext {
   readonly usage: ReadonlyMap<NodeId, NodeUsage>;
   /** What the latest leader has told its successors outside of the log, such as the time. */
   readonly handoffCache: HandoffCache;
-  readonly stats: LeadershipStats;
   /** The level that the disks of most managers have reached. Set by the disk controller. */
   diskLevel: DiskLevel;
   /** Runs the controllers with the trigger `iteration` now. */
   iterate(): void;
   /** Returns the commands that release the attempts which the node's worker never received. */
   releaseUnsent(nodeId: NodeId): Command[];
-}
-
-export interface LeadershipStats {
-  /** The assignments that the scheduler has planned. */
-  planned: number;
-  /** The `tick` commands that the timer controller has proposed. */
-  ticks: number;
 }
 
 /** What a leadership needs from its replica. */

@@ -124,7 +124,6 @@ export class PlacementController implements Controller {
       : [];
     this.#cutToBudget(prefetched, pairs);
     inFlight.addAssignments(state, prefetched);
-    this.#context.stats.planned += prefetched.length;
 
     if (pairs.length + prefetched.length === 0) return null;
     return { type: 'assign', pairs: [...pairs, ...prefetched] };
@@ -147,7 +146,6 @@ export class PlacementController implements Controller {
 
     const pairs = this.scheduler.plan(maxPairs, nowMs);
     const isCut = this.#cutToBudget(pairs, []);
-    this.#context.stats.planned += pairs.length;
     const isComplete = !isCut && !this.scheduler.hasMore;
 
     if (!isComplete) {

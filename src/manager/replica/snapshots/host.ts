@@ -34,8 +34,6 @@ export interface SnapshotHost
 }
 
 export type SnapshotStats = {
-  received: number;
-  receiveFailures: number;
   /** Streams that continued where an earlier one broke. */
   resumed: number;
   installed: number;

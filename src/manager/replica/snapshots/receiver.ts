@@ -92,12 +92,10 @@ export class SnapshotReceiver {
       await incoming.stage.finish();
       if (!host.status().alive) return false;
 
-      host.stats.received += 1;
       const isInstalling = host.install(message);
       if (isInstalling) incoming = null;
       return isInstalling;
     } catch (error) {
-      host.stats.receiveFailures += 1;
       host.logger.log('warn', 'a snapshot from the leader could not be installed', {
         from: host.getName(from),
         index: meta.index,

@@ -6,6 +6,7 @@
  * `revision`, so changes with the same revision come from the same batch.
  */
 import t from '../../../support/exact-tap.js';
+import { readLoggedCommands } from '../../../support/manager/logged-commands.js';
 import type { VirtualManager } from '../../../support/manager/virtual-cluster.js';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
@@ -30,11 +31,11 @@ t.test(
     void reader.drain();
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker gets its full set');
 
-    const batches = leader.replica.stats.proposals.batches;
+    const { lastIndex } = leader.replica.status();
     const { revision, state } = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.equal(state, 'pending', 'the response shows the state at submission');
     t.match(getTask(leader, 'a')?.status, { state: 'assigned', revision });
-    t.equal(leader.replica.stats.proposals.batches, batches + 1);
+    t.equal(leader.replica.status().lastIndex, lastIndex + 1);
 
     await sim.until(() => reader.ofType('change').length > 0, 'the worker gets the change');
     t.match(reader.ofType('change')[0], { revision, start: [{ taskId: 'a' }], stop: [] });
@@ -68,8 +69,7 @@ t.test(
     void reader.drain();
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker gets its full set');
 
-    // `planned` counts the assignments that the leader has proposed.
-    const planned = leader.replica.stats.leadership?.planned as number;
+    const { lastIndex } = leader.replica.status();
     const { revision } = await sim.wait(
       sim.report(leader, 'n1', session, successesOf(leader, 'a', 'b')),
     );
@@ -79,12 +79,15 @@ t.test(
         { state: 'assigned', revision },
         `${id} was assigned by the batch of the report`,
       );
-    t.equal(leader.replica.stats.leadership?.planned, planned + 2, 'and by no other');
 
     await sim.until(
       () => sim.followers.every((manager) => getTask(manager, 'd')?.status.revision === revision),
       'the followers have the assignments',
     );
+    const commands = await sim.wait(readLoggedCommands(leader.replica, lastIndex));
+    const pairs = commands.flatMap((command) => (command.type === 'assign' ? command.pairs : []));
+    t.equal(pairs.length, 2, 'no other batch has assigned anything');
+
     await sim.until(() => reader.ofType('change').length > 0, 'the worker gets the change');
     t.match(reader.ofType('change')[0], {
       revision,

@@ -47,9 +47,10 @@ class Side {
   readonly sent: boolean[] = [];
   readonly installed: SnapshotMeta[] = [];
   readonly failed: StorageError[] = [];
+  readonly logged: string[] = [];
   term: Term = term(4);
   commit = 0;
-  readonly stats = { received: 0, receiveFailures: 0, resumed: 0, installed: 0 };
+  readonly stats = { resumed: 0, installed: 0 };
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
   readonly storage: Storage;
@@ -63,7 +64,7 @@ class Side {
       storage,
       transport,
       clock: this.clock,
-      logger: { log: () => {}, child: () => ({}) as never },
+      logger: { log: (_, message) => void this.logged.push(message), child: () => ({}) as never },
       self: serverId(id),
       getName: (server) => `m${server}`,
       status: () => ({
@@ -212,7 +213,8 @@ t.test(
       [[0, 1, 2], [0, 3], [0], [0, ...Array.from({ length: last - 3 }, (_, index) => index + 4)]],
       'each stream sends the first chunk, and then the missing ones',
     );
-    t.match(to.stats, { resumed: 3, received: 1, receiveFailures: 3 });
+    t.equal(to.stats.resumed, 3);
+    t.equal(to.logged.filter((message) => message.includes('could not be installed')).length, 3);
     t.same(to.installed, [meta(40, 4)]);
 
     await to.storage.write(batch({ hardState: hard(4, 0, 40), snapshot: meta(40, 4) }));

@@ -303,14 +303,14 @@ t.test('large arrays and long lists are split into bounded pieces', async (t) =>
   await sim.wait(sim.register(leader, 'n1', { slots: 1100 }));
 
   // A large batch becomes several log entries.
-  const before = leader.replica.stats.proposals;
+  const before = leader.replica.status().lastIndex;
   const big = Array.from({ length: 60 }, (_, index) => ({
     id: `b${index}`,
     run: { type: 'handler', name: 'x', input: 'x'.repeat(100_000) },
   }));
   await sim.wait(sim.call(leader, 'submitTasks', { body: big }));
-  const after = leader.replica.stats.proposals;
-  t.ok(after.batches - before.batches >= 6, `6 MB in ${after.batches - before.batches} entries`);
+  const entries = leader.replica.status().lastIndex - before;
+  t.ok(entries >= 6, `6 MB in ${entries} entries`);
 
   // Fill the rest of the 1,100 slots, so that only y and z stay pending.
   await sim.wait(

@@ -9,6 +9,7 @@
 
 import type { LogIndex } from '../../../../../../raft/ids.js';
 import t from '../../../../../support/exact-tap.js';
+import { readLoggedCommands } from '../../../../../support/manager/logged-commands.js';
 import {
   running,
   succeeded,
@@ -218,12 +219,13 @@ t.test('concurrent proposals share entries and writes and keep their order', asy
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;
   const before = leader.replica.stats;
+  const { lastIndex } = leader.replica.status();
 
   const single = Array.from({ length: 500 }, (_, index) => sim.submit(leader, { id: `s${index}` }));
   const results = await sim.wait(Promise.all(single));
 
   const after = leader.replica.stats;
-  const batches = after.proposals.batches - before.proposals.batches;
+  const batches = leader.replica.status().lastIndex - lastIndex;
   const writes = after.storage.writes - before.storage.writes;
   t.ok(batches <= 3, `500 submits in ${batches} blocks`);
   t.ok(writes <= 4, `and ${writes} writes`);
@@ -569,10 +571,9 @@ t.test(
 
     await sim.until(() => task()?.status.state === 'assigned', 'tried again', 6000);
     t.ok(sim.scheduler.nowMs - startedAt - tookMs >= 1900, 'not before its backoff is over');
-    t.ok(
-      sim.leader.replica.stats.leadership?.ticks === 1,
-      'one tick command has ended the backoff',
-    );
+    const commands = await sim.wait(readLoggedCommands(sim.leader.replica));
+    const ticks = commands.filter(({ type }) => type === 'tick');
+    t.equal(ticks.length, 1, 'one tick command has ended the backoff');
   },
 );
 

@@ -23,7 +23,7 @@ const QUICK = { minHealthyTime: '2s' };
 const PATIENT = { minHealthyTime: '1m' };
 
 /**
- * EXCUSE (began-on-incompatible-version): only the incompatible release in `breakSteps` stores this
+ * EXCUSE(began-on-incompatible-version): only the incompatible release in `breakSteps` stores this
  * sleep. A workflow that has begun on that release cannot continue after the rollback.
  */
 const BEGAN_ON_INCOMPATIBLE = /'charge' is stored as sleep, and is now called as step/;

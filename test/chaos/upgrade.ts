@@ -216,13 +216,12 @@ const finishing = (fleet: Fleet, feature: Feature | null, tell: (line: string) =
         await submit(feature),
         'upgradeUnfinished',
       );
-    const status = await quorate(fleet.after, cluster, ['status']);
-    expect(
-      'the output of status',
-      /^upgrade .* can come back until /m.test(status.stdout),
-      true,
-      status.stdout,
-    );
+
+    // The leader looks at the managers' versions only once a second.
+    await waitFor('status to say until when the older build can come back', async () => {
+      const { stdout } = await quorate(fleet.after, cluster, ['status']);
+      return /^upgrade .* can come back until /m.test(stdout);
+    });
 
     const finished = await quorate(fleet.after, cluster, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);

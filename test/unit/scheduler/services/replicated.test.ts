@@ -77,6 +77,19 @@ t.test('a rollout is complete only when all replicas are available', async (t) =
   t.equal(cluster.service().rollout.state, 'complete');
 });
 
+t.test('a rollout is not complete while a full state keeps a replica from starting', async (t) => {
+  const cluster = new StateCluster(4);
+  cluster.holdsStarts = true;
+  await cluster.define(program('v1'));
+  cluster.accept({ type: 'scaleService', id: 'web', replicas: 2 });
+  cluster.fillState();
+
+  cluster.setHealth('v1@n1:starting', 'healthy');
+  cluster.run(2);
+  t.equal(cluster.instances(), 'v1@n1');
+  t.equal(cluster.service().rollout.state, 'progressing');
+});
+
 t.test('a version that has never had an instance does not become stable', async (t) => {
   const cluster = await serving([4], program('v1'));
   await cluster.define(program('v2', replicas(0)));

@@ -21,7 +21,7 @@ import { createGzip } from 'node:zlib';
 import tar from 'tar-stream';
 import { isWindows } from '../../system/platform.js';
 import { isOlderRelease } from '../model/util/compare-releases.js';
-import { OLDEST_VERSION } from '../model/versions.js';
+import { OLDEST_PEER_VERSION } from '../model/versions.js';
 import { packageRoot } from '../shared/package.js';
 import { flattenPackageName } from '../shared/package-name.js';
 import { invalidConfig } from '../terminal/exit.js';
@@ -76,9 +76,9 @@ async function readPackage(path: string) {
   // The name does not matter, because an upgrade or a rollback may cross a change of the name.
   const isQuorate = /^[\w.+-]+$/.test(version) && NEEDED_FILES.every((name) => files.has(name));
   if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
-  if (isOlderRelease(version, OLDEST_VERSION.release))
+  if (isOlderRelease(version, OLDEST_PEER_VERSION.release))
     throw invalidConfig(
-      `package: this command installs only release ${OLDEST_VERSION.release} and newer, but ${path} is ${version}`,
+      `package: this command installs only release ${OLDEST_PEER_VERSION.release} and newer, but ${path} is ${version}`,
     );
 
   return { files, version, dependencies };

@@ -17,7 +17,7 @@ import type { ClusterTime } from './time.js';
  * (commands/cluster-version.ts, docs/decisions/membership.md).
  */
 export interface Versions {
-  /** The release that has introduced each version, from OLDEST_VERSION to the newest known. */
+  /** The release that has introduced each version, from OLDEST_DATA_VERSION to the newest known. */
   readonly releases: readonly string[];
   /** The options of tasks that need a certain version, by path, with that version. */
   readonly options: { readonly [path: string]: number };
@@ -27,7 +27,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.12.0', '0.13.0'],
+  releases: ['0.12.0', '0.13.0', '0.14.0'],
   options: {
     ...versionsOf(TASK_ROWS),
     ...versionsOf(PROGRAM_ROWS, 'run.'),
@@ -46,25 +46,35 @@ export interface ClusterVersion {
   readonly next: { readonly number: number; readonly at: ClusterTime } | null;
 }
 
-/** The oldest version at which this build can run a cluster. */
-export const OLDEST_VERSION: ClusterVersion = {
+/** The oldest version whose stored data this build opens. It never rises (docs/stability.md). */
+export const OLDEST_DATA_VERSION: ClusterVersion = {
   number: 9,
   release: VERSIONS.releases[0] as string,
   next: null,
 };
 
+/**
+ * The version of the oldest managers and workers that can run beside this build. A rolling upgrade
+ * goes from one release to the next, so this is the version of the previous release.
+ */
+export const OLDEST_PEER_VERSION: ClusterVersion = { number: 10, release: '0.13.0', next: null };
+
+/** What to do if a manager is older than OLDEST_PEER_VERSION. */
+export const SKIPPING_ADVICE =
+  'Upgrade one release at a time, or stop all managers and workers, and then start them with the new release. See docs/operations/upgrade.md#skip-releases';
+
 /** What an empty state has, until the first command of its log sets a version. */
-export const UNSET_VERSION: ClusterVersion = { ...OLDEST_VERSION, number: 0 };
+export const UNSET_VERSION: ClusterVersion = { ...OLDEST_DATA_VERSION, number: 0 };
 
 export const isVersionUnset = ({ number }: ClusterVersion): boolean =>
   number === UNSET_VERSION.number;
 
 export const getNewestVersion = ({ releases }: Versions): number =>
-  OLDEST_VERSION.number + releases.length - 1;
+  OLDEST_DATA_VERSION.number + releases.length - 1;
 
 /** The release that has introduced a version, if this build knows that version. */
 export const findRelease = (number: number, { releases }: Versions): string | undefined =>
-  releases[number - OLDEST_VERSION.number];
+  releases[number - OLDEST_DATA_VERSION.number];
 
 /**
  * The commands, fields and rules of `apply` that depend on the version, each with the version that
@@ -72,7 +82,8 @@ export const findRelease = (number: number, { releases }: Versions): string | un
  * release may apply the same log, and must reach the same state. The versions of options, and of
  * the fields of nodes and results, are listed in `Versions` instead.
  *
- * Each release deletes the rules of the release before it (docs/internals/releasing.md).
+ * A rule is part of the stored format, so no row and no gate is ever deleted. A log can keep entries
+ * of any age, and every later release must apply them as the release that wrote them did.
  */
 export const RULES = {
   /** Probation counts a `stepMismatch` only if the task then continues on the old version. */

@@ -10,7 +10,7 @@ import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/e
 import { isSecretId } from './secret.js';
 import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './task.js';
 import { isOlderRelease } from './util/compare-releases.js';
-import { OLDEST_VERSION, VERSIONS } from './versions.js';
+import { OLDEST_PEER_VERSION, VERSIONS } from './versions.js';
 
 const MARK_PREFIX = 'release-';
 const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);
@@ -29,7 +29,7 @@ export function isWorkerTooOld(features: readonly string[] = []): boolean {
   const release = findRelease(features);
   // Only an unsupported worker declares `stopScope`, and such a worker may lack the mark.
   if (release === undefined) return features.includes('stopScope');
-  return isOlderRelease(release, OLDEST_VERSION.release);
+  return isOlderRelease(release, OLDEST_PEER_VERSION.release);
 }
 
 /**

@@ -12,7 +12,8 @@ import {
   type ClusterVersion,
   findRelease,
   getNewestVersion,
-  OLDEST_VERSION,
+  OLDEST_DATA_VERSION,
+  OLDEST_PEER_VERSION,
   type Versions,
 } from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
@@ -78,7 +79,7 @@ export function nextVersionCommand(
 export function chooseFirstVersion(managers: readonly VersionReport[], versions: Versions): number {
   const newest = getNewestVersion(versions);
   const common = Math.min(newest, ...managers.map(({ version }) => version ?? newest));
-  return Math.max(common, OLDEST_VERSION.number);
+  return Math.max(common, OLDEST_PEER_VERSION.number);
 }
 
 export const raiseVersion = (number: number, versions: Versions): Command => ({
@@ -112,7 +113,7 @@ export function findGatedOption(
   for (const option in options) {
     const version = options[option] as number;
     // A new cluster will have set a supported version before it applies the request.
-    const isGated = version > Math.max(number, OLDEST_VERSION.number);
+    const isGated = version > Math.max(number, OLDEST_DATA_VERSION.number);
     const value = isGated ? valueAt(request, option) : undefined;
     if (value !== undefined && !sameJson(value, valueAt(TASK_OPTIONS, option) ?? null))
       return { option, version };

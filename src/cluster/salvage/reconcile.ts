@@ -15,7 +15,7 @@ import type { OpenWait } from '../../model/steps/stored-history.js';
 import { FINISHED, type RetainedKey, type Task, type TaskState } from '../../model/task.js';
 import { isTaskEvent } from '../../model/tasks/kind.js';
 import { withStatus } from '../../model/tasks/spec.js';
-import { type ClusterVersion, OLDEST_VERSION } from '../../model/versions.js';
+import { type ClusterVersion, OLDEST_DATA_VERSION } from '../../model/versions.js';
 import {
   dependencyId,
   getEnding,
@@ -81,7 +81,7 @@ export const encodeDefaultMeta = (version: ClusterVersion): Uint8Array =>
 export function reconcile(
   records: Records,
   revision: Revision,
-  assumedVersion = OLDEST_VERSION,
+  assumedVersion = OLDEST_DATA_VERSION,
 ): Reconciliation {
   const stored = records.get(META_KEY);
   const findings =

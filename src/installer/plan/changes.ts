@@ -12,7 +12,7 @@
 
 import { majority } from '../../../raft/quorum.js';
 import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_VERSION } from '../../model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../model/versions.js';
 import type { Machine } from '../cluster-file.js';
 import { runsManager, runsWorker } from '../layout.js';
 import { getApiUrl, listChangedSettings, listManagerHosts } from '../settings.js';
@@ -326,8 +326,8 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
   if (isOlderRelease(version, cluster.version.release))
     yield `Release ${version} cannot read the data of this cluster, which needs release ${cluster.version.release} or newer. Name such a release as the package.`;
   if (
-    cluster.version.number < OLDEST_VERSION.number &&
-    !isOlderRelease(version, OLDEST_VERSION.release)
+    cluster.version.number < OLDEST_DATA_VERSION.number &&
+    !isOlderRelease(version, OLDEST_DATA_VERSION.release)
   )
     yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data with a backup: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
 

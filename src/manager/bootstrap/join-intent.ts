@@ -1,7 +1,7 @@
 /** The checks and calls with which a new manager prepares to join a running cluster. */
 
 import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_VERSION } from '../../model/versions.js';
+import { OLDEST_PEER_VERSION, SKIPPING_ADVICE } from '../../model/versions.js';
 import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
 import { type Clock, sleep } from '../../shared/clock.js';
@@ -38,10 +38,10 @@ export async function createJoinIntent(
       `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
     );
 
-  if (isOlderRelease(version, OLDEST_VERSION.release))
+  if (isOlderRelease(version, OLDEST_PEER_VERSION.release))
     throw new QuorateError(
       'invalidRequest',
-      `${name} at ${address} runs Quorate ${version}, but this manager can only join a cluster of ${OLDEST_VERSION.release} or newer. See docs/operations/upgrade.md`,
+      `${name} at ${address} runs Quorate ${version}, but this manager can only join a cluster of ${OLDEST_PEER_VERSION.release} or newer. ${SKIPPING_ADVICE}`,
     );
 
   await checkToken(transport, address);

@@ -38,7 +38,7 @@ import { describeUnset } from '../../model/secret.js';
 import {
   type ClusterVersion,
   findRelease,
-  OLDEST_VERSION,
+  OLDEST_DATA_VERSION,
   VERSIONS,
 } from '../../model/versions.js';
 import { parseAddressBook } from '../membership/address-book.js';
@@ -85,7 +85,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
 
   // The meta record holds the cluster's version, which decides the rules of the replay.
   if (records.get(META_KEY) === undefined && mayHaveLostInitialVersion(entries, gaps[0]?.from))
-    records.set(META_KEY, encodeDefaultMeta(assumedVersion ?? OLDEST_VERSION));
+    records.set(META_KEY, encodeDefaultMeta(assumedVersion ?? OLDEST_DATA_VERSION));
 
   const { state, changes, failure } = await replayLog(
     toStoredState(records, appliedIndex),
@@ -151,7 +151,7 @@ function mayHaveLostInitialVersion(
 
 /** The cluster version at `appliedIndex`, as far as the surviving log shows it. */
 function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
-  return findLastVersion(readEntries(remains, 0, appliedIndex).entries) ?? OLDEST_VERSION;
+  return findLastVersion(readEntries(remains, 0, appliedIndex).entries) ?? OLDEST_DATA_VERSION;
 }
 
 /**

@@ -3,8 +3,8 @@ import type { VersionReport } from '../../cluster/commands/cluster-version.js';
 import {
   type ClusterVersion,
   getNewestVersion,
-  isVersionUnset,
-  OLDEST_VERSION,
+  OLDEST_PEER_VERSION,
+  SKIPPING_ADVICE,
   UNSET_VERSION,
   VERSIONS,
   type Versions,
@@ -48,7 +48,10 @@ export class KnownVersions {
 
   /** Returns why a build that supports versions up to `newest` is too old, or null. */
   checkSupported(newest: number): string | null {
-    const version = isVersionUnset(this.current()) ? OLDEST_VERSION : this.current();
+    if (newest < OLDEST_PEER_VERSION.number)
+      return `a manager older than Quorate ${OLDEST_PEER_VERSION.release} cannot run beside the managers of this cluster. ${SKIPPING_ADVICE}`;
+
+    const version = this.current();
     return newest >= version.number ? null : formatTooOld(version);
   }
 }

@@ -16,7 +16,7 @@
 
 import { type AddressPolicy, createAddressPolicy } from '../../client/managers/learned-address.js';
 import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_VERSION } from '../../model/versions.js';
+import { OLDEST_PEER_VERSION } from '../../model/versions.js';
 import type { ClusterRef } from '../../protocol/cluster-timeline.js';
 import { problem } from '../../protocol/errors.js';
 import type { BodyOf, ResponseOf } from '../../protocol/http.js';
@@ -91,7 +91,7 @@ const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;
 type Call = Omit<Extract<ConnectionCommand, { readonly type: 'send' }>, 'type'>;
 
 const isSupported = (release: string | undefined): boolean =>
-  release !== undefined && !isOlderRelease(release, OLDEST_VERSION.release);
+  release !== undefined && !isOlderRelease(release, OLDEST_PEER_VERSION.release);
 
 export class ManagerConnections {
   readonly #dial: Dial;
@@ -408,7 +408,7 @@ export class ManagerConnections {
   #refuseManager(connection: Connection): void {
     connection.permanentError = problem(
       'managerTooOld',
-      `the manager at ${connection.address} is older than Quorate ${OLDEST_VERSION.release}, and this worker does not support it. Upgrade the managers first. See docs/operations/upgrade.md`,
+      `the manager at ${connection.address} is older than Quorate ${OLDEST_PEER_VERSION.release}, and this worker does not support it. Upgrade the managers first. See docs/operations/upgrade.md`,
     );
     connection.socket?.close();
   }

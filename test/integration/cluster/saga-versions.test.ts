@@ -3,7 +3,7 @@ import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js'
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import { taskId } from '../../../src/model/ids.js';
-import { OLDEST_VERSION } from '../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../../src/model/versions.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { submit } from '../../support/cluster/replicas.js';
 import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
@@ -139,7 +139,7 @@ for (const [what, [play, before, since]] of Object.entries(STORIES))
   t.test(what, async (t) => {
     const old = new RetryStory();
     for (const { state } of [old.leader, old.follower, old.restarted])
-      state.version = OLDEST_VERSION;
+      state.version = OLDEST_DATA_VERSION;
 
     t.equal(play(old), before, 'under version 9');
     t.equal(play(new RetryStory()), since, 'under version 10');

@@ -4,7 +4,7 @@ import { META_KEY } from '../../../src/cluster/codec/records.js';
 import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
 import { scheduleId } from '../../../src/model/ids.js';
-import { OLDEST_VERSION } from '../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../../src/model/versions.js';
 import type { Remains } from '../../../storage/salvage.js';
 import { PRUNE, release, runs, Shop } from '../../support/deployments/shop.js';
 import t from '../../support/exact-tap.js';
@@ -51,7 +51,7 @@ t.test('without any trace of the version, the oldest supported version is assume
 
   const { state } = await salvage({ records, lastIndex, hasLostRecords: () => true });
 
-  t.same(state.version, OLDEST_VERSION);
+  t.same(state.version, OLDEST_DATA_VERSION);
 });
 
 t.test('a deployment in the log shows the version, if the first command is lost', async (t) => {

@@ -1,7 +1,7 @@
 /** What the managers check of the options for container engines, and of `stopScope`. */
 
 import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
-import { OLDEST_VERSION } from '../../../src/model/versions.js';
+import { OLDEST_PEER_VERSION } from '../../../src/model/versions.js';
 import { RELEASE_MARK } from '../../../src/model/worker-features.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../support/exact-tap.js';
@@ -71,7 +71,7 @@ t.test('our own worker of an unsupported release is refused at its registration'
     });
   t.equal(cluster.state.nodes.size, 0);
 
-  await join('oldest', [`release-${OLDEST_VERSION.release}`]);
+  await join('oldest', [`release-${OLDEST_PEER_VERSION.release}`]);
   await join('next', ['release-0.100.0']);
   await join('third-party', ['prefetch']);
   t.equal(cluster.state.nodes.size, 3);

@@ -4,7 +4,7 @@ import { chooseFirstVersion, raiseVersion } from '../../../cluster/commands/clus
 import { encodeBatch } from '../../../cluster/commands/command-batch.js';
 import type { CommandBatch } from '../../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { isVersionUnset, OLDEST_VERSION } from '../../../model/versions.js';
+import { isVersionUnset, OLDEST_PEER_VERSION } from '../../../model/versions.js';
 import type { WorkerHeartbeat } from '../../../protocol/worker-messages.js';
 import type { LeadershipHost } from '../../leadership/controllers/controller.js';
 import { LeaderCounts } from '../../leadership/leader-counts.js';
@@ -149,12 +149,12 @@ export class LeaderRole {
 
   /**
    * Makes `setVersion` the first command of a new log, ahead of any requests that have waited for
-   * the first leader. A cluster whose upgrades are disabled begins at the oldest version.
+   * the first leader. A cluster whose upgrades are disabled begins at the version of the previous release.
    */
   #queueFirstVersion(): void {
     const { config, members, proposals, clock } = this.#options;
     const number = config.disabledControllers?.includes('version')
-      ? OLDEST_VERSION.number
+      ? OLDEST_PEER_VERSION.number
       : chooseFirstVersion(this.versionsKnown, members.versions.own);
 
     proposals.addFirst(raiseVersion(number, members.versions.own), clock.nowMs());

@@ -4,7 +4,7 @@
  */
 
 import { taskId } from '../../../../src/model/ids.js';
-import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
 import { item, submit } from '../../../support/cluster/replicas.js';
 import {
   A,
@@ -190,7 +190,8 @@ t.test('a task that is being undone takes no signal, except under version 9', as
   cluster.refuses(signal, { code: 'taskFinished', state: 'failed' });
 
   const old = new Story();
-  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = OLDEST_VERSION;
+  for (const { state } of [old.leader, old.follower, old.restarted])
+    state.version = OLDEST_DATA_VERSION;
   old.start('a').append('a', UNDOABLE, HOLD).end('a', 'failed').accepts(signal);
 });
 

@@ -1,7 +1,7 @@
 import { logIndex, plus } from '../../../../raft/ids.js';
 import { chooseFirstVersion } from '../../../../src/cluster/commands/cluster-version.js';
 import { readBatch } from '../../../../src/manager/replica/apply-entry.js';
-import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
+import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { startMemoryManager } from '../../../../src/testing/memory-manager.js';
@@ -10,7 +10,7 @@ import t from '../../../support/exact-tap.js';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 const NEWEST = getNewestVersion(VERSIONS);
-const OLDEST = OLDEST_VERSION.number;
+const OLDEST = OLDEST_PEER_VERSION.number;
 
 t.test('a new cluster takes the newest version that its managers know', async (t) => {
   const choose = (version: number | null) =>
@@ -25,7 +25,7 @@ t.test('a new cluster takes the newest version that its managers know', async (t
 t.test('without the version controller, a new cluster takes the oldest version', async (t) => {
   const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
   await sim.wait(sim.leader.replica.propose([{ type: 'tick' }], 1));
-  t.same(sim.leader.replica.state.version, OLDEST_VERSION);
+  t.same(sim.leader.replica.state.version, OLDEST_PEER_VERSION);
 });
 
 t.test('a request that has waited for the first leader comes after the version', async (t) => {

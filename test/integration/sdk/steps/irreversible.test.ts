@@ -1,6 +1,6 @@
 /** Steps with the option `irreversible` (docs/guides/steps.md#irreversible-steps). */
 import type { HandlerContext, StepContext } from '../../../../src/index.js';
-import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../support/exact-tap.js';
 import { containing } from '../../../support/pattern.js';
 import { openFleet } from '../../../support/probation/fleet.js';
@@ -180,7 +180,7 @@ t.test('the step is refused before it runs, until the upgrade is finished', asyn
   const { state } = fleet.cluster;
   const { version } = state;
 
-  state.version = OLDEST_VERSION;
+  state.version = OLDEST_DATA_VERSION;
   const id = await fleet.submit('order');
   await fleet.elapse(5000);
   const { undo, result } = await fleet.getTask(id);

@@ -4,7 +4,7 @@ import { findBeforeRollout } from '../../../../src/cluster/queries/services/roll
 import { nodeId } from '../../../../src/model/ids.js';
 import { getVersion } from '../../../../src/model/service.js';
 import { must } from '../../../../src/model/util/invariant.js';
-import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
 import { planService } from '../../../../src/scheduler/services/reconcile.js';
 import t from '../../../support/exact-tap.js';
 import {
@@ -285,7 +285,7 @@ t.test('a node that registers again without having been lost withdraws nothing',
 
 t.test('at cluster version 9, the return of a node withdraws nothing', async (t) => {
   const cluster = await serving([4], program('v1'));
-  cluster.state.version = OLDEST_VERSION;
+  cluster.state.version = OLDEST_DATA_VERSION;
   cluster.lose('n1');
   const { revision } = cluster.service();
   cluster.join('n1');

@@ -7,7 +7,7 @@ import {
   type VersionReport,
 } from '../../../../src/cluster/commands/cluster-version.js';
 import { NODE_SPEC } from '../../../../src/model/node.js';
-import { OLDEST_VERSION, VERSIONS, type Versions } from '../../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION, VERSIONS, type Versions } from '../../../../src/model/versions.js';
 import { packageVersion } from '../../../../src/shared/package.js';
 import { Cluster } from '../../../support/cluster/replicas.js';
 import t from '../../../support/exact-tap.js';
@@ -32,19 +32,23 @@ t.test(
   'a newer version takes effect a day after all managers support it, if all are reachable',
   async (t) => {
     const nextCommand = (
-      version: typeof OLDEST_VERSION,
+      version: typeof OLDEST_DATA_VERSION,
       nowMs: number,
       known: (number | null | 'away')[],
     ) => nextVersionCommand(version, managers(...known), NEXT, nowMs, DAY);
-    const planned = { ...OLDEST_VERSION, next: { number: 10, at: DAY + 5 } };
+    const planned = { ...OLDEST_DATA_VERSION, next: { number: 10, at: DAY + 5 } };
 
-    t.equal(nextCommand(OLDEST_VERSION, 5, [10, 10, 9]), null, 'one manager does not support it');
     t.equal(
-      nextCommand(OLDEST_VERSION, 5, [10, 10, null]),
+      nextCommand(OLDEST_DATA_VERSION, 5, [10, 10, 9]),
+      null,
+      'one manager does not support it',
+    );
+    t.equal(
+      nextCommand(OLDEST_DATA_VERSION, 5, [10, 10, null]),
       null,
       'one manager has not reported yet',
     );
-    t.same(nextCommand(OLDEST_VERSION, 5, [10, 10, 10]), {
+    t.same(nextCommand(OLDEST_DATA_VERSION, 5, [10, 10, 10]), {
       type: 'planVersion',
       next: { number: 10, at: DAY + 5 },
     });
@@ -78,7 +82,7 @@ t.test(
 );
 
 t.test('newer features are not written before their version takes effect', async (t) => {
-  const oldest = OLDEST_VERSION.number;
+  const oldest = OLDEST_DATA_VERSION.number;
   const version = oldest + 1;
   const gates = { options: { logRetention: version } };
   t.same(findGatedOption({ logRetention: 5 }, oldest, gates), { option: 'logRetention', version });
@@ -102,10 +106,10 @@ t.test(
   async (t) => {
     const cluster = new Cluster();
     for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-      state.version = OLDEST_VERSION;
+      state.version = OLDEST_DATA_VERSION;
 
     cluster.one({ type: 'planVersion', next: { number: 10, at: 7 } }, 'ok');
-    t.same(cluster.state.version, { ...OLDEST_VERSION, next: { number: 10, at: 7 } });
+    t.same(cluster.state.version, { ...OLDEST_DATA_VERSION, next: { number: 10, at: 7 } });
 
     cluster.one({ type: 'setVersion', number: 10, release: '0.13.0' }, 'ok');
     cluster.one({ type: 'setVersion', number: 9, release: '0.12.0' }, 'ok');

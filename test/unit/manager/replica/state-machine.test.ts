@@ -4,7 +4,7 @@ import type { LogIndex, Term } from '../../../../raft/ids.js';
 import { raiseVersion } from '../../../../src/cluster/commands/cluster-version.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
 import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
-import { OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import type { Storage } from '../../../../storage/storage.js';
 import { submit } from '../../../support/cluster/replicas.js';
 import t from '../../../support/exact-tap.js';
@@ -22,7 +22,7 @@ const meta = (index: number, term: number): SnapshotMeta => ({
   configuration: {} as Configuration,
 });
 /** A log must begin with this command, which has no effect when it is repeated. */
-const SET_VERSION = raiseVersion(OLDEST_VERSION.number, VERSIONS);
+const SET_VERSION = raiseVersion(OLDEST_DATA_VERSION.number, VERSIONS);
 const toEntry = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,

@@ -7,7 +7,7 @@
  * `settle` lets the fake sockets open.
  */
 
-import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
 import type {
   FromWorker,
   LeaderInfo,
@@ -77,7 +77,7 @@ function setUp(
     /** The manager at `address` tells the worker who leads. */
     announce: (address: string, event: LeaderInfo) =>
       socketTo(address).events.onText(
-        JSON.stringify({ leader: event, release: OLDEST_VERSION.release }),
+        JSON.stringify({ leader: event, release: OLDEST_PEER_VERSION.release }),
       ),
     target: () => emitted.filter((event) => event.type === 'target').at(-1)?.address ?? null,
     /** Sends a call to a manager. With `stream`, updates may follow its response. */

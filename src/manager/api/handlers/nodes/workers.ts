@@ -32,7 +32,7 @@ import {
 import { NODE_SPEC } from '../../../../model/node.js';
 import { USAGE_INTERVAL_MS } from '../../../../model/nodes/usage.js';
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../../model/task.js';
-import { OLDEST_VERSION } from '../../../../model/versions.js';
+import { OLDEST_PEER_VERSION } from '../../../../model/versions.js';
 import { toVolumeRef } from '../../../../model/volume.js';
 import { isWorkerTooOld } from '../../../../model/worker-features.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -85,7 +85,7 @@ const HISTORY_PAGE_BYTES = 1 << 20;
 const workerTooOldError = (ownRelease: string): QuorateError =>
   new QuorateError(
     'invalidRequest',
-    `this worker is older than Quorate ${OLDEST_VERSION.release}, and managers of ${ownRelease} do not support it. Upgrade Quorate on this machine, or in the image of this application. See docs/operations/upgrade.md#from-a-clone-of-0110`,
+    `this worker is older than Quorate ${OLDEST_PEER_VERSION.release}, and managers of ${ownRelease} do not support it. Upgrade Quorate on this machine, or in the image of this application. See docs/operations/upgrade.md#skip-releases`,
   );
 
 export function workerHandlers(options: HandlersOptions) {

@@ -1,6 +1,6 @@
 /** The details of how probation judges a `stepMismatch`. probation.test.ts has the rule itself. */
 
-import { OLDEST_VERSION } from '../../../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION } from '../../../../../src/model/versions.js';
 import { describeProbationWait } from '../../../../../src/protocol/text/probation.js';
 import { NEWEST_VERSION } from '../../../../support/cluster/replicas.js';
 import { times } from '../../../../support/cluster/story.js';
@@ -101,14 +101,14 @@ t.test('a mismatch does not shorten the wait after the first failure', async (t)
 
 t.test('at cluster version 9, a mismatch is a strike, even in the warm-up', async (t) => {
   const rollout = Rollout.begin();
-  rollout.state.version = OLDEST_VERSION;
+  rollout.state.version = OLDEST_DATA_VERSION;
   times(6, () => rollout.strike(MISMATCH));
   t.not(rollout.plan().failure, null);
 });
 
 t.test('mismatches after a pass count only once the upgrade is finished', async (t) => {
   const rollout = beginAndPass();
-  rollout.state.version = OLDEST_VERSION;
+  rollout.state.version = OLDEST_DATA_VERSION;
   const { probation } = rollout.service;
   times(2, () => confirm(rollout));
   t.same(rollout.service.probation, probation);

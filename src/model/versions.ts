@@ -103,6 +103,8 @@ export const RULES = {
   undoingWithoutDependencies: 10,
   /** A member that `failFast` has stopped halfway meets the condition `ranAndFailed`. */
   rollbacksAfterFailFast: 10,
+  /** The header of a history has a `rulesVersion` (steps/task-rules.ts). */
+  taskRules: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -10,7 +10,7 @@ import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/e
 import { isSecretId } from './secret.js';
 import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './task.js';
 import { isOlderRelease } from './util/compare-releases.js';
-import { OLDEST_PEER_VERSION, VERSIONS } from './versions.js';
+import { findRelease, OLDEST_PEER_VERSION, RULES, VERSIONS } from './versions.js';
 
 const MARK_PREFIX = 'release-';
 const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);
@@ -21,25 +21,36 @@ export const RELEASE_MARK = `${MARK_PREFIX}${VERSIONS.releases.at(-1)}`;
 export const isOwnWorker = (features: readonly string[] = []): boolean =>
   features.some(isReleaseMark);
 
-const findRelease = (features: readonly string[] = []): string | undefined =>
+const findWorkerRelease = (features: readonly string[] = []): string | undefined =>
   features.find(isReleaseMark)?.slice(MARK_PREFIX.length);
 
 /** Whether this is one of our own workers, but of a release that this build does not support. */
 export function isWorkerTooOld(features: readonly string[] = []): boolean {
-  const release = findRelease(features);
+  const release = findWorkerRelease(features);
   // Only an unsupported worker declares `stopScope`, and such a worker may lack the mark.
   if (release === undefined) return features.includes('stopScope');
   return isOlderRelease(release, OLDEST_PEER_VERSION.release);
 }
 
 /**
- * Whether the task has begun an irreversible step, and the worker is of 0.12.0. Such a worker skips
- * the history entries that it does not know, and so would undo the steps that must stay.
+ * The release that has introduced the rules which the task follows (steps/task-rules.ts), or
+ * undefined if any worker can continue the task.
  */
-export function needsNewerWorker({ status }: Pick<Task, 'status'>, { capabilities }: NodeSpec) {
-  if (status.history?.irreversible === undefined) return false;
-  const release = findRelease(capabilities?.features);
-  return release !== undefined && isOlderRelease(release, '0.13.0');
+export function findNeededRelease({
+  status: { history },
+}: Pick<Task, 'status'>): string | undefined {
+  // `apply` checks assignments with this function, so the rule of version 10 stays for old logs.
+  const ofIrreversible = history?.irreversible && RULES.irreversibleSteps;
+  const version = history?.rulesVersion ?? ofIrreversible;
+  return version === undefined ? undefined : findRelease(version, VERSIONS);
+}
+
+/** Whether the worker would misread the task's history, and so might undo steps that must stay. */
+export function needsNewerWorker(task: Pick<Task, 'status'>, { capabilities }: NodeSpec): boolean {
+  const needed = findNeededRelease(task);
+  if (needed === undefined) return false;
+  const release = findWorkerRelease(capabilities?.features);
+  return release !== undefined && isOlderRelease(release, needed);
 }
 
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */

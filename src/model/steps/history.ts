@@ -162,6 +162,8 @@ export interface HistoryWrite<Children> {
   readonly values: readonly CheckpointValue[];
   /** What the write appends to the task's stream. */
   readonly segments?: readonly Segment[];
+  /** The cluster version whose rules the attempt follows (task-rules.ts). */
+  readonly rulesVersion?: number;
 }
 
 /** Ends an attempt by suspending its task, which will continue later. */

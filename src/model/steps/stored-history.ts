@@ -75,6 +75,8 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly abortedSteps?: AbortedStepsChoice | null;
   /** Only after `continueAsNew`: the `since` of the first history that has led to this one. */
   readonly firstSince?: Revision;
+  /** The cluster version whose rules the handler follows (task-rules.ts). It never changes. */
+  readonly rulesVersion?: number;
   /** Missing until an irreversible step has begun. `done` means that such a step has succeeded. */
   readonly irreversible?: 'begun' | 'done';
   /**

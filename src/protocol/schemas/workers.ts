@@ -234,6 +234,12 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
       },
     ),
     values: ValuesSchema,
+    rulesVersion: Type.Optional(
+      Type.Integer({
+        minimum: 1,
+        description: 'The cluster version whose rules the attempt follows',
+      }),
+    ),
     segments: Type.Optional(
       Type.Array(Type.Object({ name: CheckpointName, chunks: Type.Array(Type.String()) }), {
         maxItems: MAX_WRITE_ENTRIES,
@@ -473,6 +479,10 @@ export const AssignmentFields = {
   }),
   allowsIrreversible: Type.Boolean({
     description: 'Whether the cluster version allows irreversible steps. Only set for handlers',
+  }),
+  rulesVersion: Type.Integer({
+    description:
+      'The cluster version whose rules the handler follows. Missing if the task keeps the rules of 0.13.0',
   }),
   streamLength: Type.Integer({
     description: "How many chunks and resets the task's stream has had. Only set for handlers",

@@ -12,7 +12,7 @@ import {
 import type { Requirements } from '../../cluster/state/entries.js';
 import { listMissingFiles } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { needsNewerWorker } from '../../model/worker-features.js';
+import { findNeededRelease, needsNewerWorker } from '../../model/worker-features.js';
 import { listReservedAgainst } from '../capacity/reserved-capacity.js';
 import type { ExplainContext } from './context.js';
 import {
@@ -69,10 +69,10 @@ const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
     'its version is on probation and has failed a task of this handler, so it gets one task at a time, with a pause after each failure',
 };
 
-const OUTDATED: Reason = {
+const describeOutdated = (task: TaskEntry): Reason => ({
   code: 'workerOutdated',
-  detail: 'its worker is of 0.12.0, and the task has an irreversible step: upgrade that worker',
-};
+  detail: `the task's steps or checkpoints need a worker of ${findNeededRelease(task)} or later: upgrade that worker`,
+});
 
 /** Returns a verdict for every node, beginning with the nodes that have the fewest obstacles. */
 export function judgeNodes(
@@ -106,7 +106,7 @@ function judge(
   if (obstacle !== null) reasons.push(obstacle);
 
   const exclusion = findRolloutExclusion(state, task, node);
-  if (needsNewerWorker(task, node)) reasons.push(OUTDATED);
+  if (needsNewerWorker(task, node)) reasons.push(describeOutdated(task));
   else if (exclusion !== null)
     reasons.push({ code: 'rolloutInProgress', detail: ROLLOUT_DETAILS[exclusion.cause] });
   else if (keepsLastAttempt(state, task, node)) reasons.push(KEEPS_LAST_ATTEMPT);

@@ -1,4 +1,5 @@
 import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
+import { acceptRulesVersion } from '../../model/steps/task-rules.js';
 import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { sleep } from '../../shared/clock.js';
@@ -75,11 +76,11 @@ export class RemoteHistory implements HistoryPort {
 
   async write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult> {
     const { taskId, epoch } = this.#assignment;
-    const result = await this.#options.outbox.write(
-      taskId,
-      epoch,
-      maskErrors(write, this.#options),
-    );
+    const rulesVersion = acceptRulesVersion(this.#assignment);
+    const result = await this.#options.outbox.write(taskId, epoch, {
+      ...maskErrors(write, this.#options),
+      ...(rulesVersion !== undefined && { rulesVersion }),
+    });
     this.hasWaitedForRoom ||= result.verdict === 'stateFull';
     return result;
   }

@@ -146,7 +146,7 @@ for (const [what, [play, before, since]] of Object.entries(STORIES))
   });
 
 t.test(
-  'a task with an irreversible step waits for a worker that understands the step',
+  'an old log does not assign a task with an irreversible step to a worker of 0.12.0',
   async (t) => {
     const cluster = new RetryStory().start('a');
     const register = (release: string) =>

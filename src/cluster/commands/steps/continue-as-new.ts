@@ -49,6 +49,8 @@ export function continueAsNew(context: ApplyContext, task: TaskEntry, index: num
   // (abandoned-children.ts).
   if (hasRule(context.state, 'undoingCoversAllowedFailures'))
     changeHeader(context, task, { firstSince: header.firstSince ?? header.since });
+  const { rulesVersion } = header;
+  if (rulesVersion !== undefined) changeHeader(context, task, { rulesVersion });
   // A later undoing must not make the task look as if none of its work had stayed.
   if (header.irreversible === 'done') changeHeader(context, task, { irreversible: 'done' });
   if (header.isCancelled) cancelHistory(context, task);

@@ -21,6 +21,7 @@ import {
 } from '../../../model/steps/stored-history.js';
 import type { TaskTemplate } from '../../../model/task.js';
 import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
+import { hasRule } from '../../../model/versions.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.js';
 import { countStepTry, isPostponement } from '../queues/failure-rate.js';
@@ -83,10 +84,19 @@ export function storeWrite(
   // This comes first, because it needs the header of the previous write.
   if (task.options.preemptible) recordSavedWork(context, task, write);
   changeHeader(context, task, { epoch: task.status.epoch, seq: write.seq });
+  if (admittedEntries.length + write.values.length > 0) fixRulesVersion(context, task, write);
 
   storeEntries(context, task, admittedEntries);
   for (const value of write.values) storeValue(context, task, value);
   if (write.segments !== undefined) storeSegments(context, task, write.segments);
+}
+
+/** The write that begins a history decides which rules the task keeps (model/steps/task-rules.ts). */
+function fixRulesVersion(context: ApplyContext, task: TaskEntry, { rulesVersion }: Write): void {
+  const { state } = context;
+  if (rulesVersion === undefined || headerOf(task).rulesVersion !== undefined) return;
+  if (hasRule(state, 'taskRules'))
+    changeHeader(context, task, { rulesVersion: Math.min(rulesVersion, state.version.number) });
 }
 
 /**

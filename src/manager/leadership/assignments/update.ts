@@ -20,6 +20,7 @@ import type { NodeId } from '../../../model/ids.js';
 import { EMPTY_MAP } from '../../../model/options/types.js';
 import { getGroupLimits, queueOf } from '../../../model/queue.js';
 import { paceOf, toTokenBucket } from '../../../model/queues/rate-limit.js';
+import { chooseRulesVersion } from '../../../model/steps/task-rules.js';
 import {
   type FullTask,
   MAX_JSON_DEPTH,
@@ -108,6 +109,9 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
 
   const { history: header, state } = task.status;
   Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
+
+  const rulesVersion = chooseRulesVersion(reader.state, header);
+  if (rulesVersion !== undefined) Object.assign(assignment, { rulesVersion });
 
   const isEmpty = header === null || header.length + header.counts.value === 0;
   if (isEmpty) return;

@@ -150,6 +150,7 @@ function toStoredWrite({
   entries,
   values,
   segments,
+  rulesVersion,
 }: Write): HistoryWrite<TaskTemplate> | null {
   let hasOversizedValue = false;
   const toStored = (payload: SerializedValue): SerializedValue => {
@@ -175,6 +176,7 @@ function toStoredWrite({
     entries: entries.map(toStoredEntry),
     values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
     ...(segments && { segments: segments.map(({ name, chunks }) => ({ name, chunks })) }),
+    ...(rulesVersion !== undefined && { rulesVersion }),
   };
   return hasOversizedValue ? null : write;
 }

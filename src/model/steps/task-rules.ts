@@ -1,0 +1,49 @@
+/*
+ * A task keeps the rules under which it began. Suppose that a release changes what a step returns,
+ * and that a task is halfway through its steps during the upgrade. Its replay must get the same
+ * values as its first run, or it could take another branch.
+ *
+ * So each history has a *rules version*, which is the cluster version whose rules the handler
+ * follows:
+ *
+ * 1. While a task has no history, its assignment offers the cluster's version.
+ * 2. The worker follows that version, or its own newest version if that is lower. It names the
+ *    version in its writes, and the first write fixes the version in the history's header.
+ * 3. Later assignments have the version of the header, and avoid workers that do not know it.
+ *
+ * A history that began under cluster version 10, or on a worker of 0.13.0, has no rules version.
+ */
+
+import {
+  getNewestVersion,
+  hasRule,
+  RULES,
+  type Rule,
+  VERSIONS,
+  type Versioned,
+} from '../versions.js';
+import type { HistoryHeader } from './stored-history.js';
+
+/** An assignment, a write, or the header of a history. */
+interface WithRulesVersion {
+  readonly rulesVersion?: number;
+}
+
+/** Whether the handler of a task follows a rule. */
+export const hasTaskRule = ({ rulesVersion = 0 }: WithRulesVersion, rule: Rule): boolean =>
+  rulesVersion >= RULES[rule];
+
+/** The rules version for the next assignment of a task with this history. */
+export function chooseRulesVersion(
+  state: Versioned,
+  header: HistoryHeader | null,
+): number | undefined {
+  // Signals and chunks create a header too, but no later attempt replays them.
+  const hasBegun = header !== null && header.length + header.counts.value > 0;
+  if (hasBegun) return header.rulesVersion;
+  return hasRule(state, 'taskRules') ? state.version.number : undefined;
+}
+
+/** The rules version that a worker of this build follows in an attempt. */
+export const acceptRulesVersion = ({ rulesVersion }: WithRulesVersion): number | undefined =>
+  rulesVersion === undefined ? undefined : Math.min(rulesVersion, getNewestVersion(VERSIONS));

@@ -1,0 +1,90 @@
+/** A task keeps the rules under which its history began, and avoids workers that lack them. */
+import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js';
+import { acceptRulesVersion, chooseRulesVersion } from '../../../src/model/steps/task-rules.js';
+import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../src/model/versions.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
+import { item, submit } from '../../support/cluster/replicas.js';
+import { RetryStory, succeeded } from '../../support/cluster/retry-story.js';
+import { A, assign, retry } from '../../support/cluster/story.js';
+import t from '../../support/exact-tap.js';
+
+const NEW_WORKER = { rulesVersion: 11 };
+const NEWEST = getNewestVersion(VERSIONS);
+const STEP = [succeeded('charge')];
+const CHECKPOINT = { values: [{ name: 'page', payload: '1', seen: 0 }] };
+
+const offered = (cluster: RetryStory) =>
+  chooseRulesVersion(cluster.state, cluster.task('a').status.history);
+
+function begin(...write: [entries: typeof STEP, rest: object]): RetryStory {
+  const cluster = new RetryStory().start('a');
+  cluster.write('a', ...write);
+  return cluster;
+}
+
+t.test('the first step or checkpoint fixes the rules of a task', async (t) => {
+  t.equal(offered(new RetryStory().start('a')), NEWEST);
+  t.equal(offered(begin(STEP, NEW_WORKER)), 11);
+  t.equal(offered(begin([], { ...CHECKPOINT, ...NEW_WORKER })), 11);
+
+  t.equal(offered(begin(STEP, {})), undefined, 'a step of an old worker');
+  t.equal(offered(begin([], CHECKPOINT)), undefined, 'a checkpoint of an old worker');
+  t.equal(offered(begin(STEP, { rulesVersion: 99 })), NEWEST, 'never beyond the cluster');
+  t.equal(acceptRulesVersion({ rulesVersion: 99 }), NEWEST, 'never beyond the worker');
+});
+
+t.test('signals and chunks do not fix the rules', async (t) => {
+  const cluster = begin([], { segments: [{ name: '', chunks: ['1'] }], ...NEW_WORKER });
+  cluster.accepts({ type: 'signal', taskId: A, name: 'paid', payload: '1' });
+
+  t.equal(cluster.task('a').status.history?.rulesVersion, undefined);
+  t.equal(offered(cluster), NEWEST);
+});
+
+t.test('under version 10, no rules are offered or stored', async (t) => {
+  const cluster = new RetryStory();
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = OLDEST_PEER_VERSION;
+
+  t.equal(offered(cluster.start('a')), undefined);
+  cluster.write('a', STEP, NEW_WORKER);
+  t.equal(offered(cluster), undefined);
+});
+
+t.test('continueAsNew and a plain retry keep the rules, and a fresh retry does not', async (t) => {
+  for (const [worker, expected] of [
+    [NEW_WORKER, 11],
+    [{}, undefined],
+  ] as const) {
+    const cluster = begin([{ kind: 'note', name: '', payload: '1' }], worker);
+    const ending = item('a', cluster.task('a').status.epoch, 'released');
+    const suspension = { ...ending, suspend: { length: 1, nextInputIndex: 0 } };
+    cluster.accepts(cluster.reportOf(suspension));
+    t.equal(cluster.task('a').status.generation, 1);
+    t.equal(offered(cluster), expected);
+
+    t.equal(offered(cluster.run('a').end('a', 'failed').accepts(retry('a'))), expected);
+    cluster.run('a').end('a', 'failed');
+    t.equal(offered(cluster.accepts({ ...retry('a'), fresh: true })), NEWEST);
+  }
+});
+
+t.test('only a task with the new rules waits for a new worker', async (t) => {
+  const cluster = begin(STEP, NEW_WORKER).start('b').append('b', succeeded('charge'));
+  const register = (release: string) =>
+    cluster.register('other', {
+      capacity: { slots: 4 },
+      capabilities: { programs: false, handlers: ['work'], features: [`release-${release}`] },
+    });
+  cluster.accepts(cluster.lossOf());
+
+  register('0.13.0');
+  t.same(cluster.accepts(submit('c')).place(), { b: 'other', c: 'other' });
+  t.same(cluster.one(assign('a', 'other'), 'assigned').epochs, [0]);
+  t.match(JSON.stringify(explain(cluster.state, cluster.task('a'))), /workerOutdated.*0\.14\.0/);
+  t.notOk(hasUntriedNode(cluster.state, cluster.task('a')), 'no rejection may count on it');
+
+  cluster.end('b', 'succeeded').end('c', 'succeeded');
+  register('0.14.0');
+  t.same(cluster.place(), { a: 'other' });
+});

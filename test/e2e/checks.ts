@@ -31,6 +31,9 @@ const MISSION_FILES = [
   'e2e/tasks/sdk.test',
 ];
 
+/** The part `python` runs this file on every push. */
+const PYTHON_PACKAGE_FILE = 'e2e/python/python-package.test';
+
 /** The other files would take too long for one job on GitHub, so the longest are a member of their own. */
 const LONGEST_FILES = [
   'e2e/agent/agent.test',
@@ -95,6 +98,13 @@ export const listParts: ListParts = (size) => [
     toolsOfSomeTests: ['TEST_PYTHON'],
   },
   {
+    name: 'python',
+    what: 'The Python package passes its own tests and can be installed, and ruff and mypy find nothing.',
+    tier: 'ci',
+    command: runTests([PYTHON_PACKAGE_FILE]),
+    toolsOfSomeTests: ['TEST_PYTHON'],
+  },
+  {
     name: 'e2e-extended',
     what: 'The tests with real processes pass that `e2e` leaves out.',
     tier: 'gate',
@@ -105,7 +115,7 @@ export const listParts: ListParts = (size) => [
         guards: [...GUARDED, 'deploy', 'examples'],
         command: runInOwnTmp(
           listFiles().filter(
-            (file) => !MISSION_FILES.includes(file) && !LONGEST_FILES.includes(file),
+            (file) => ![...MISSION_FILES, PYTHON_PACKAGE_FILE, ...LONGEST_FILES].includes(file),
           ),
         ),
         env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },

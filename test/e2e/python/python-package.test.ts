@@ -29,7 +29,7 @@ t.test("the Django backend's tests pass", needsPackages('django'), async (t) => 
 });
 
 t.test('ruff and mypy find nothing', needsPackages('ruff', 'mypy'), async (t) => {
-  for (const command of ['ruff check', 'ruff format --check', 'mypy'])
+  for (const command of ['ruff check ..', 'ruff format --check ..', 'mypy'])
     await t.resolves(run(PYTHON, ['-m', ...command.split(' ')]));
 });
 

@@ -12,7 +12,7 @@
  * checks that its run still holds that machine's lock (host.ts).
  */
 import { majority } from '../../raft/quorum.js';
-import { shellQuote } from '../protocol/text/run.js';
+import { shellQuote } from '../model/text/shell.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import { InstallError } from './errors.js';
 import { BUSY, HOLDER, LOCK, runsManager } from './layout.js';

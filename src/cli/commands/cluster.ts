@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { formatWords } from '../../protocol/text/run.js';
+import { shell } from '../../model/text/shell.js';
 import { UsageError } from '../../terminal/exit.js';
 import { continueOnOutputError } from '../../terminal/output.js';
 import { readCredentials } from '../../terminal/token-file.js';
@@ -206,7 +206,7 @@ function prepareRun({ create, timeout }: Flags) {
   return {
     create: create === true,
     timeoutMs: parseDurationFlag(timeout, '--timeout'),
-    commandLine: formatWords(['quorate', ...process.argv.slice(2)]),
+    commandLine: shell`quorate ${process.argv.slice(2)}`,
   };
 }
 

@@ -10,8 +10,8 @@ import { isServing } from '../../agent/files.js';
 import type { QuorateClient } from '../../client/index.js';
 import { type Alert, isSameAlert } from '../../model/alert.js';
 import { pluralize } from '../../model/text/counts.js';
+import { shell } from '../../model/text/shell.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
-import { shellQuote } from '../../protocol/text/run.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { packageRoot } from '../../shared/package.js';
 import { tryParseObject } from '../../shared/try-read.js';
@@ -73,7 +73,7 @@ const SHELL = isWindows
       examples: [`${PROGRAM} run --handler sleep`],
     }
   : {
-      setManagers: (addresses: string) => `export QUORATE_MANAGERS=${addresses}`,
+      setManagers: (addresses: string) => shell`export QUORATE_MANAGERS=${addresses}`,
       kill: 'kill -9',
       examples: [
         `${PROGRAM} run -- echo hello`,
@@ -317,7 +317,7 @@ class DevCluster {
         { name, pid: child.pid, ...exit },
       );
       if (this.#flags.json !== true)
-        print(`          start it again with: ${PROGRAM} ${args.map(shellQuote).join(' ')}`);
+        print(`          start it again with: ${PROGRAM} ${shell`${args}`}`);
     });
 
     return child;

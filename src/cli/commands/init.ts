@@ -1,6 +1,7 @@
 import { Command } from 'commander';
 import { createInitialCa } from '../../manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.js';
+import { shell } from '../../model/text/shell.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { printResult } from '../../terminal/output.js';
@@ -55,7 +56,7 @@ async function init({ dataDir, out, recoveryKeyFile, json }: Flags): Promise<voi
     { json },
     { event: 'prepared', cluster: clusterId, data: directory, ...secrets },
     [
-      `${directory} is ready. Its manager bootstraps cluster ${clusterId} when you start it: quorate manager --data-dir ${directory}`,
+      `${directory} is ready. Its manager bootstraps cluster ${clusterId} when you start it: ${shell`quorate manager --data-dir ${directory}`}`,
       ...lines,
     ].join('\n'),
   );

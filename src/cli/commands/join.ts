@@ -4,6 +4,7 @@ import { createHttpTransport } from '../../client/transport/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter-cluster.js';
 import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-intent.js';
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
+import { shell } from '../../model/text/shell.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { printResult } from '../../terminal/output.js';
@@ -51,10 +52,11 @@ export const command = (): Command =>
 
         const cluster = intent.joinTarget?.clusterId;
         const note = aside === null ? '' : ` (its old data is in ${aside})`;
+        const start = shell`quorate ${getStartCommand(directory)} --data-dir ${directory} --name NAME --listen HOST:PORT`;
         printResult(
           { json },
           { event: 'prepared', cluster, data: directory, aside },
-          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate ${getStartCommand(directory)} --data-dir ${directory} --name NAME --listen HOST:PORT${note}`,
+          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: ${start}${note}`,
         );
       } finally {
         await transport.close();

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
+import { shell } from '../../model/text/shell.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
 import { formatManagerRole } from '../../protocol/text/managers.js';
@@ -177,11 +178,12 @@ const add = (): Command =>
         const through =
           managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
         // If this command needs a token, the new manager needs one with the role manager.
-        const token =
-          resolveTarget(flags).credentials.token === undefined ? '' : ' --token-file FILE';
+        const tokenFlag =
+          resolveTarget(flags).credentials.token === undefined ? [] : ['--token-file', 'FILE'];
+        const address = through?.api.replace(/^https?:\/\//, '') ?? 'ADDRESS';
         const commands = [
-          `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${token}`,
-          `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
+          shell`quorate join ${address} --data-dir DIRECTORY ${tokenFlag}`.trimEnd(),
+          shell`quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
         ];
         printResult(flags, { commands }, commands.join('\n'));
       });

@@ -2,7 +2,7 @@ import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Client } from '../../client/client.js';
 import { getSocketPath } from '../../client/transport/unix-socket.js';
-import { shellQuote } from '../../protocol/text/run.js';
+import { shell } from '../../model/text/shell.js';
 import { packageRoot } from '../../shared/package.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { updateContextManagers } from '../../terminal/contexts.js';
@@ -40,14 +40,13 @@ export const command = () =>
       const hasTunnel = machine !== undefined;
       const written = await withClient(flags, (client) => write(client, folder, hasTunnel));
 
-      const start = (file: string): string =>
-        `prometheus --config.file=${shellQuote(join(folder, file))}`;
+      const start = (file: string): string => shell`prometheus --config.file=${join(folder, file)}`;
       const text = hasTunnel
         ? [
             `${written.join(', ')} written.`,
             `The cluster's addresses are private. Copy the folder to a machine in that network, and start Prometheus there with ${CONFIGURATION}.`,
             'To run Prometheus on this computer instead, keep these two commands running:',
-            `  ssh -N -D ${SOCKS_ADDRESS} ${shellQuote(machine)}`,
+            shell`  ssh -N -D ${SOCKS_ADDRESS} ${machine}`,
             `  ${start(TUNNEL_CONFIGURATION)}`,
           ].join('\n')
         : `${written.join(', ')} written. Start it: ${start(CONFIGURATION)}`;

@@ -9,6 +9,7 @@ import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
 import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
 import type { CommandRef } from '../../manager/bootstrap/skip-bad-command.js';
 import { ConfigError } from '../../manager/shared/config.js';
+import { shell } from '../../model/text/shell.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { formatErrorMessage, UsageError } from '../../terminal/exit.js';
@@ -93,8 +94,8 @@ function formatNextSteps(
   const { host } = new URL(api);
   const lines = backup === null ? [] : [`The data as it was before is in ${backup}.`];
   lines.push(
-    `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate ${getStartCommand(dataDir)} --data-dir ${dataDir} --name ${name} --listen ${host}`,
-    `Then let the others join again, each with: quorate join ${host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+    shell`Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate ${getStartCommand(dataDir)} --data-dir ${dataDir} --name ${name} --listen ${host}`,
+    shell`Then let the others join again, each with: quorate join ${host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
   );
   return lines.join('\n');
 }

@@ -10,6 +10,7 @@ import type { Command } from 'commander';
 import { v7 as uuidv7 } from 'uuid';
 import type { Client } from '../../client/client.js';
 import { getSuccessor, mayCancel } from '../../client/tasks/shared-task.js';
+import { shell } from '../../model/text/shell.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
@@ -92,7 +93,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
 
   const [program = ''] = argv;
   if (CANNOT_START_CODES.includes(exitCode) && isWorkflowFile(program))
-    printStderr(`if ${program} is a workflow, write: quorate run --file ${program}`);
+    printStderr(`if ${program} is a workflow, write: ${shell`quorate run --file ${program}`}`);
   if (exitCode !== EXIT.ok) throw new ExitError(exitCode);
 }
 

@@ -8,6 +8,7 @@ import { isIgnored } from '../../../storage/directory.js';
 import { getAgentFolder } from '../../agent/files.js';
 import { findVolumesDir, hasVolumes } from '../../agent/volumes-dir.js';
 import { openSalvage, type SalvageReport } from '../../manager/bootstrap/salvage.js';
+import { shell } from '../../model/text/shell.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { UsageError } from '../../terminal/exit.js';
@@ -44,14 +45,14 @@ export async function salvage(
   const volumes = hasVolumes(volumesDir) ? volumesDir : null;
 
   const role = isAgent ? 'agent' : 'manager';
-  const volumesFlag = volumes === null ? '' : ` --volumes ${volumes}`;
+  const paths = ['--data-dir', directory, ...(volumes === null ? [] : ['--volumes', volumes])];
   const lines = [
     `Timeline ${timeline} is in ${directory}. ${dataDir} is unchanged: never start it again.`,
-    `Start with your other flags as before: quorate ${role} --data-dir ${directory}${volumesFlag}`,
+    shell`Start with your other flags as before: quorate ${role} ${paths}`,
   ];
   if (report.hasRevokedTokens && !isAgent)
     lines.push(
-      `If the cluster uses tokens, get a new admin token: quorate tokens reset --data-dir ${directory}`,
+      shell`If the cluster uses tokens, get a new admin token: quorate tokens reset --data-dir ${directory}`,
     );
   lines.push(
     'Finished tasks may be pending again, so no task is started before you run: quorate resume',

@@ -3,6 +3,7 @@ import { having } from '../../model/options/option.js';
 import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
 import { TASK_ROWS } from '../../model/options/task.js';
 import { pluralize } from '../../model/text/counts.js';
+import { shell } from '../../model/text/shell.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { UsageError } from '../../terminal/exit.js';
 import {
@@ -138,7 +139,7 @@ async function upsertSchedule(
 ): Promise<void> {
   if (argsBeforeDashes === 0)
     throw new UsageError(
-      `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
+      shell`the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
     );
 
   const options = parseFlags(SCHEDULE_ROWS, flags);

@@ -15,6 +15,7 @@ import {
   toRestoreRequest,
 } from '../../client/resources/volumes.js';
 import { FINISHED } from '../../model/task.js';
+import { shell } from '../../model/text/shell.js';
 import type { RestorePlan } from '../../protocol/backups/volume-schemas.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
@@ -210,8 +211,8 @@ export class LostVolumes {
   }
 
   #formatCommand(name: string, nodeId: string): string {
-    const keys = this.#options.keyFiles.map((path) => ` --recovery-key-file ${path}`);
-    return `quorate volumes restore ${name} --node ${nodeId}${keys.join('')}`;
+    const keys = this.#options.keyFiles.flatMap((path) => ['--recovery-key-file', path]);
+    return shell`quorate volumes restore ${name} ${['--node', nodeId, ...keys]}`;
   }
 
   /**

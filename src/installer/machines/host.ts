@@ -19,7 +19,7 @@ import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { JOINING, KEYS } from '../../../storage/directory.js';
 import type { AtMostOnceCounts } from '../../model/tasks/attempts.js';
-import { shellQuote as quote } from '../../protocol/text/run.js';
+import { shellQuote as quote } from '../../model/text/shell.js';
 import { formatToken, parseToken } from '../../protocol/token.js';
 import { systemClock } from '../../shared/clock.js';
 import type { Machine } from '../cluster-file.js';

@@ -14,6 +14,7 @@ import { readIdentity } from '../../../storage/read-identity.js';
 import { checkFormatVersion } from '../../../storage/recover.js';
 import { StorageError } from '../../../storage/storage.js';
 import { createHttpTransport } from '../../client/transport/http-call.js';
+import { shell } from '../../model/text/shell.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
 import { sleep, systemClock } from '../../shared/clock.js';
@@ -310,11 +311,11 @@ async function acquireJoinIntent(
 }
 
 const formatTokenRequired = (directory: string): string =>
-  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`quorate init --data-dir ${directory}\`, or join one with a ` +
+  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`${shell`quorate init --data-dir ${directory}`}\`, or join one with a ` +
   'token (--token-file) of the role manager, or admin for an agent. In a network that you trust, give --insecure on all managers instead';
 
 const formatUnprepared = (directory: string): string =>
-  `${directory} belongs to no cluster yet. Bootstrap one with \`quorate init --data-dir ${directory}\`, join one with \`quorate join ADDRESS --data-dir ${directory}\`, ` +
+  `${directory} belongs to no cluster yet. Bootstrap one with \`${shell`quorate init --data-dir ${directory}`}\`, join one with \`${shell`quorate join ADDRESS --data-dir ${directory}`}\`, ` +
   'or start all managers with the same --initial-cluster. If you expected data there: is the disk mounted?';
 
 /** Removes the intent and the join token once the disk has its identity. */

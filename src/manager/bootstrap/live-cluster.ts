@@ -11,6 +11,7 @@ import { majority } from '../../../raft/quorum.js';
 import { JOINING, KEYS } from '../../../storage/directory.js';
 import { probeCluster } from '../../client/access/fetch-ca.js';
 import { getSocketPath } from '../../client/transport/unix-socket.js';
+import { shell } from '../../model/text/shell.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import type { Logger } from '../../shared/logger.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
@@ -45,7 +46,7 @@ export class ClusterExistsError extends Error {
   constructor(directory: string, { name, api, clusterId }: ExistingMember) {
     super(
       `${directory} was prepared by quorate init to create a new cluster, but ${name} (${api}) of --initial-cluster already belongs to cluster ${clusterId}. No second cluster was created, and the token and the recovery key from that quorate init are useless. ` +
-        `To rejoin the existing cluster, run: quorate join ${api} --data-dir ${directory} --token-file FILE, with a token of the role manager (admin for an agent), and start this manager again. ` +
+        shell`To rejoin the existing cluster, run: quorate join ${api} --data-dir ${directory} --token-file FILE, with a token of the role manager (admin for an agent), and start this manager again. ` +
         `If you do want a separate cluster, correct --initial-cluster, remove ${JOINING} and ${KEYS} from the directory, and run quorate init again`,
     );
   }

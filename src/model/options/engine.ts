@@ -3,6 +3,8 @@
  * Some need a *grant*: a text such as `cap=NET_ADMIN`, which the worker's operator gives to
  * `--grant`.
  */
+
+import { shell } from '../text/shell.js';
 import { option, type Values, type ValueType } from './option.js';
 import { adjust, boolean, list, type MapOf, map, sortedKeys, text } from './types.js';
 
@@ -194,5 +196,5 @@ export function findMissingGrantFlags(
 ): string | null {
   const missing = needed.filter((grant) => !given.some((givenGrant) => covers(givenGrant, grant)));
   if (missing.length === 0) return null;
-  return missing.map((grant) => `--grant ${grant}`).join(' ');
+  return missing.map((grant) => shell`--grant ${grant}`).join(' ');
 }

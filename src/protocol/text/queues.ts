@@ -1,11 +1,11 @@
 /** The wording about queues that managers, the command line and the dashboard share. */
 import { pluralize } from '../../model/text/counts.js';
+import { shell } from '../../model/text/shell.js';
 import type { StarvedBy } from '../schemas/queues.js';
-import { formatWords } from './run.js';
 
 /** The command that resumes a group. A group may be any text, so it is quoted for a shell. */
 export const formatResume = (queue: string, group: string): string =>
-  formatWords(['quorate', 'queues', 'resume', queue, '--group', group]);
+  shell`quorate queues resume ${queue} --group ${group}`;
 
 /** Names the queue that holds the slots, and says what would help. */
 export function formatStarvation(starvedBy: StarvedBy): string {

@@ -2,11 +2,8 @@
 
 import type { Run, WorkflowRun } from '../../model/task.js';
 import { describePayload } from '../../model/tasks/payload.js';
+import { shellQuote } from '../../model/text/shell.js';
 import { stringifyJson } from '../../model/util/json-numbers.js';
-
-/** Quotes a word for the shell if necessary. */
-export const shellQuote = (word: string): string =>
-  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 
 export const formatWords = (words: readonly string[]): string => words.map(shellQuote).join(' ');
 

@@ -116,7 +116,7 @@ function adviseOnWaits(
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
   if (isInPausedGroup(task))
-    help.push(`Let the tasks of its group start again: ${formatResume(queue, task.own.group)}.`);
+    help.push(`Let the tasks of its group start again: ${formatResume(queue, task.own.group)}`);
 
   if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
   else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')

@@ -9,6 +9,7 @@ import { describeWaits, FOREVER } from '../../model/steps/history.js';
 import type { OpenWait } from '../../model/steps/stored-history.js';
 import { hasUndoBegun } from '../../model/steps/undo.js';
 import type { Task } from '../../model/task.js';
+import { shell } from '../../model/text/shell.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 
@@ -66,12 +67,12 @@ export function explainSuspension(
   const limit = until === FOREVER ? '' : `, at most until ${time(until)}`;
 
   const toAdvice = ({ kind, name, workflowId }: OpenWait): string => {
-    if (kind === 'wait')
-      return `Send the signal: quorate signal ${task.id} ${JSON.stringify(name)}.`;
+    // No period follows these words, because a pasted period would become a part of the name.
+    const words = name.startsWith('-') ? [task.id, '--', name] : [task.id, name];
+    if (kind === 'wait') return shell`Send the signal: quorate signal ${words}`;
     if (kind === 'children')
       return `See what its children wait for: quorate explain ${workflowId}.`;
-    if (kind === 'sleep')
-      return `Wait, or end the sleep: quorate wake ${task.id} ${JSON.stringify(name)}.`;
+    if (kind === 'sleep') return shell`Wait, or end the sleep: quorate wake ${words}`;
     return `Wait, or try step ${JSON.stringify(name)} again now: quorate retry ${task.id}.`;
   };
 

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { isWindows } from '../../../system/platform.js';
 import { SECRET_NAME_PATTERN } from '../../model/ids.js';
 import { MAX_SECRET_BYTES } from '../../model/secret.js';
+import { shell } from '../../model/text/shell.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { AttemptResources } from './attempt-resources.js';
@@ -107,7 +108,7 @@ export class Secrets {
     if (worldReadable && ((await stat(this.#directory)).mode & OTHERS_ENTER) !== 0)
       this.#logger.log(
         'warn',
-        `every user of this machine can read secrets in ${this.#directory}: chmod -R o= ${this.#directory}`,
+        `every user of this machine can read secrets in ${this.#directory}: ${shell`chmod -R o= ${this.#directory}`}`,
       );
   }
 

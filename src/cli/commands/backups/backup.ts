@@ -8,6 +8,7 @@ import { openBackup, saveBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
 import { pluralize } from '../../../model/text/counts.js';
+import { shell } from '../../../model/text/shell.js';
 import { nearest } from '../../../protocol/did-you-mean.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { UsageError } from '../../../terminal/exit.js';
@@ -127,7 +128,7 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
   if (meant === null) return;
 
   throw new UsageError(
-    `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ./${word}`,
+    `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ${shell`./${word}`}`,
   );
 }
 

@@ -27,6 +27,7 @@ import { decrypt } from '../../../manager/keys/recovery-key.js';
 import { parseAddressBook } from '../../../manager/membership/address-book.js';
 import type { CertificateAuthority } from '../../../model/access/credentials.js';
 import { describeUnset } from '../../../model/secret.js';
+import { shell } from '../../../model/text/shell.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
@@ -175,7 +176,7 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
 
   const lines = [
     `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${backup.header.clusterId}. To replace that cluster, restore with --take-over instead.`,
-    `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
+    shell`Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
     ...formatChecklist(backup.header, restored),
     ...credentialLines,
   ];
@@ -191,11 +192,11 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
 
   for (const path of findLeftVolumes(directory, managerName))
     printStderr(
-      `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: mv ${path} ${findVolumesDir(directory)}`,
+      `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: ${shell`mv ${path} ${findVolumesDir(directory)}`}`,
     );
 
   const lines = [
-    `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
+    shell`Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
     ...formatChecklist(backup.header, restored),
     LOST_CHANGES_CHECK,
     'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',

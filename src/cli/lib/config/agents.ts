@@ -19,6 +19,7 @@ import {
   readAccess,
   toRealPath,
 } from '../../../agent/files.js';
+import { shell } from '../../../model/text/shell.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { parseToken } from '../../../protocol/token.js';
 import { sleep, systemClock } from '../../../shared/clock.js';
@@ -90,7 +91,7 @@ export function registerAgent(dataDir: string): void {
     process.once('exit', () => rmSync(link, { force: true }));
   } catch (error) {
     printStderr(
-      `commands find this agent only with --managers ${resolve(dataDir)}: ${(error as Error).message}`,
+      `commands find this agent only with ${shell`--managers ${resolve(dataDir)}`}: ${(error as Error).message}`,
     );
   }
 }
@@ -170,7 +171,7 @@ export function chooseLocalAgent(folder = '.'): string | undefined {
   const running = findLocalAgents(folder).filter(isServing);
   if (new Set(running.map(identifyCluster)).size > 1)
     throw new UsageError(
-      `several agents run in this folder: choose one with ${running.map((dataDir) => `--managers ${dataDir}`).join(' or ')}`,
+      `several agents run in this folder: choose one with ${running.map((dataDir) => shell`--managers ${dataDir}`).join(' or ')}`,
     );
   return running[0];
 }
@@ -184,7 +185,7 @@ export async function throwIfAgentStopped(address: string, folder = '.'): Promis
   if (stopped.length === 0 || (await isListening(address))) return;
   throw new QuorateError(
     'noLeader',
-    `the agent of ${stopped.join(' or ')} is not running, and nothing listens at ${address}. Start the program that contains it, or quorate agent --data-dir ${stopped[0]}, or name other managers with --managers`,
+    `the agent of ${stopped.join(' or ')} is not running, and nothing listens at ${address}. Start the program that contains it, or ${shell`quorate agent --data-dir ${stopped.slice(0, 1)}`}, or name other managers with --managers`,
   );
 }
 

@@ -15,6 +15,7 @@
 
 import type { Fields } from '../../../client/short-forms.js';
 import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
+import { shell } from '../../../model/text/shell.js';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
 import { DefinitionSource } from './definition-source.js';
 import { type ManifestContext, ManifestFiller } from './manifest-interpolation.js';
@@ -41,7 +42,10 @@ export class DefinitionFile {
   constructor(path: string, manifest?: ManifestContext) {
     this.#source = new DefinitionSource(path);
     if (manifest && 'tasks' in this.#source.written)
-      throw this.errorAt(['tasks'], `this is a workflow: start it with quorate run --file ${path}`);
+      throw this.errorAt(
+        ['tasks'],
+        shell`this is a workflow: start it with quorate run --file ${path}`,
+      );
 
     const template = new ShortForms(this.#source, manifest ? 'manifest' : 'workflow').expand();
     this.#filler = manifest ? new ManifestFiller(this.#source, template, manifest) : null;

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import { isatty } from 'node:tty';
-import { shellQuote } from '../../../protocol/text/run.js';
+import { shell } from '../../../model/text/shell.js';
 import { createDuplicateCheck } from '../../../shared/repeated-signals.js';
 import { EXIT, formatErrorMessage, toExitCode } from '../../../terminal/exit.js';
 import { printStderr } from '../../../terminal/output.js';
@@ -21,7 +21,7 @@ export const isUnderNpm = (env = process.env): boolean =>
 export function formatOwnCommand(env = process.env, script = process.argv[1] ?? ''): string {
   if (!isUnderNpm(env)) return 'quorate';
   const isInProject = existsSync(`${env['npm_config_local_prefix']}/node_modules/.bin/quorate`);
-  return isInProject ? 'npx quorate' : `node ${shellQuote(script)}`;
+  return isInProject ? 'npx quorate' : shell`node ${script}`;
 }
 
 /**

@@ -23,6 +23,7 @@ import {
 import { findLocalImage } from '../../../model/services/local-images.js';
 import type { Json, Task, TaskSpec } from '../../../model/task.js';
 import { getStopCause } from '../../../model/tasks/attempts.js';
+import { shell } from '../../../model/text/shell.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { volumesOf } from '../../../model/volume.js';
 import { sameJson } from '../../codec/json.js';
@@ -184,7 +185,7 @@ function listMissingContainerFlags(
   if (ulimitFlag) flags.push(ulimitFlag);
   for (const { source } of mounts) {
     if (directories?.every((directory) => !isWithin(source, directory)))
-      flags.push(`--allow-mount ${source}`);
+      flags.push(shell`--allow-mount ${source}`);
   }
 
   return flags;

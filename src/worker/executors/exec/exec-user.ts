@@ -4,6 +4,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { shell } from '../../../model/text/shell.js';
 import type { Logger } from '../../../shared/logger.js';
 import { tryReadOwner } from '../../../shared/try-read.js';
 
@@ -66,18 +67,18 @@ export function warnIfReadable(user: ExecUser, path: string, logger: Logger): vo
   if (succeedsAs(user, '[ -r "$0" ] || [ -x "$0" ]', path))
     logger.log(
       'warn',
-      `programs run as ${user.name} and can read ${path}: give it to root, and run chmod go= ${path}`,
+      `programs run as ${user.name} and can read ${path}: give it to root, and run ${shell`chmod go= ${path}`}`,
     );
 }
 
 function succeedsAs({ uid, gid }: ExecUser, script: string, ...args: string[]): boolean {
-  const shell = spawnSync('/bin/sh', ['-c', script, ...args], {
+  const probe = spawnSync('/bin/sh', ['-c', script, ...args], {
     uid,
     gid,
     env: {},
     stdio: 'ignore',
   });
-  return shell.status === 0;
+  return probe.status === 0;
 }
 
 const canSwitchTo = (user: ExecUser): boolean => succeedsAs(user, 'true');

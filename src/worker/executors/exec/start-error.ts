@@ -1,4 +1,5 @@
 import type { AttemptResult } from '../../../model/task.js';
+import { shell } from '../../../model/text/shell.js';
 import { MAX_MESSAGE_CHARS } from '../describe-thrown.js';
 import type { Program, StartFailure } from './launcher.js';
 
@@ -70,7 +71,7 @@ function diagnoseMissing({ argv }: Program, { file, interpreter }: StartFailure)
   if (file === undefined) {
     const name = argv[0] as string;
     const mayBeShellLine = argv.length === 1 && /\s/.test(name);
-    const hint = mayBeShellLine ? `; if it is a line for the shell, run sh -c '${name}'` : '';
+    const hint = mayBeShellLine ? shell`; if it is a line for the shell, run sh -c ${name}` : '';
     return notFound(`not found on this node (ENOENT)${hint}`);
   }
   if (interpreter === undefined)

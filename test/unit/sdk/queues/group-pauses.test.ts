@@ -56,7 +56,7 @@ t.test('a paused group starts nothing, while its running task and the others go 
   t.match(await client.explain('held'), {
     pendingReason: 'paused',
     summary: /Its group acme is paused since 2030-01-01/,
-    unblock: ['Let the tasks of its group start again: quorate queues resume export --group acme.'],
+    unblock: ['Let the tasks of its group start again: quorate queues resume export --group acme'],
   });
 
   t.equal((await queues.resumeGroup('export', 'acme')).pausedAt, undefined);

@@ -60,6 +60,21 @@ const refuse = (message = 'as ordered'): never => {
 
 t.setTimeout(300_000);
 
+t.test('explain quotes the name of a signal or sleep for the shell', async (t) => {
+  const { client, submit, outcomeAfter } = await start(t, {
+    refund: (_, { waitForSignal, sleep }) =>
+      Promise.all([waitForSignal('approve $5 refund'), sleep('--$(x)', '1d')]),
+  });
+
+  await submit('refund');
+  t.equal(await outcomeAfter('refund'), 'suspended');
+
+  t.strictSame([...(await client.explain('refund')).unblock].sort(), [
+    "Send the signal: quorate signal refund 'approve $5 refund'",
+    "Wait, or end the sleep: quorate wake refund -- '--$(x)'",
+  ]);
+});
+
 t.test('a handler continues through children, a signal and a sleep, on one attempt', async (t) => {
   const log: string[] = [];
   const { client, submit, outcomeAfter, childrenOf } = await start(t, {
@@ -84,7 +99,7 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
     summary:
       /^Suspended, and not using a worker slot\. It waits for signal "packed", at most until 2033-05-20/,
     facts: ['Finished steps: 1, most recently "charge".'],
-    unblock: ['Send the signal: quorate signal fulfil "packed".'],
+    unblock: ['Send the signal: quorate signal fulfil packed'],
   });
 
   // The suspended task still holds its unique key.

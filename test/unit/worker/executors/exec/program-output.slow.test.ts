@@ -207,6 +207,7 @@ for (const isolation of ['tree', 'group'] as const)
       // Shells exit with 127 if a command is not found, and with 126 if it cannot be run.
       const cases: [argv: string[], exitCode: number, error: RegExp, cwd?: string][] = [
         [['no-such-program'], 127, /cannot start no-such-program: not found on this node/],
+        [["echo 'a b'"], 127, /run sh -c 'echo '\\''a b'\\'''/],
         [['echo hi | wc'], 127, /if it is a line for the shell, run sh -c 'echo hi \| wc'/],
         [[`${dir}/absent`], 127, /absent: not found/],
         [['./absent'], 127, /not found/, dir],

@@ -20,11 +20,10 @@ settings.configure(
     DATABASES={
         name: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for name in ("default", "other")
     },
-    TASKS={"default": backend(prefix="site"), "now": backend(enqueue_on_commit=False)},
+    TASKS={"default": backend(prefix="site"), "now": backend(prefix="", enqueue_on_commit=False)},
 )
 django.setup()
 
-from django.core.checks import run_checks  # noqa: E402
 from django.core.exceptions import ImproperlyConfigured  # noqa: E402
 from django.db import transaction  # noqa: E402
 from django.tasks import default_task_backend, task  # noqa: E402
@@ -205,9 +204,18 @@ class BackendTests(unittest.TestCase):
         self.assertEqual(
             [each["run"]["name"] for each in self.bodies], [f"site:{__name__}.work", f"{__name__}.work"]
         )
-        self.assertEqual([(each.id, "'now'" in each.msg) for each in run_checks()], [("quorate.W001", True)])
-        for options in {"prefix": "a b"}, {"old_prefixes": "a"}, {"skip_apps": "a"}:
-            self.assertRaises(ImproperlyConfigured, QuorateBackend, "a", backend(**options))
+        for options in {"prefix": "a b"}, {"prefix": False}, {"old_prefixes": "a"}, {"skip_apps": "a"}:
+            params = backend(**{"prefix": "site", **options})
+            self.assertRaises(ImproperlyConfigured, QuorateBackend, "a", params)
+
+    def test_a_project_without_a_prefix_does_not_start(self):
+        for params in backend(), backend(prefix=None), backend(old_prefixes=["site"]):
+            with (
+                override_settings(TASKS={"default": params}),
+                self.assertRaisesRegex(ImproperlyConfigured, 'needs a "prefix".*"prefix": "" keeps'),
+                override_settings(INSTALLED_APPS=["quorate.django"]),
+            ):
+                pass
 
     def test_a_view_hears_of_an_outage_before_gunicorn_ends_it(self):
         self.assertEqual(default_task_backend.client._request_timeout, 10)
@@ -221,5 +229,5 @@ class BackendTests(unittest.TestCase):
         self.assertRaisesRegex(
             ImportError, r'app legacy .*another_queue.*"skip_apps": \["legacy"\]', import_project
         )
-        with override_settings(TASKS={"default": backend(skip_apps=["legacy"])}):
+        with override_settings(TASKS={"default": backend(prefix="site", skip_apps=["legacy"])}):
             import_project()

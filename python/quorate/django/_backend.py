@@ -7,7 +7,6 @@ import uuid
 from typing import Any
 
 from asgiref.sync import sync_to_async
-from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.tasks import DEFAULT_TASK_QUEUE_NAME
 from django.tasks.backends.base import BaseTaskBackend
@@ -52,7 +51,7 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
 
     managers, token, request_timeout   the arguments of QuorateClient, but the timeout is 10 s by default
     defaults, tasks     TaskOptions for all tasks, and for single tasks by their paths
-    prefix              keeps the handlers of this project apart from those of other projects
+    prefix              required. It keeps the handlers of this project apart from those of other projects
     old_prefixes        earlier prefixes, whose tasks still run. "" stands for names without a prefix
     enqueue_on_commit   False submits at once, even inside a transaction
     skip_apps           the installed apps whose module `tasks` must not be imported
@@ -74,8 +73,16 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
             if not isinstance(self.options.get(name, []), (list, tuple)):
                 raise ImproperlyConfigured(f"the option {name!r} of TASKS[{alias!r}] must be a list")
 
+        if self.options.get("prefix") is None:
+            raise ImproperlyConfigured(
+                f'TASKS[{alias!r}] needs a "prefix" in its OPTIONS, such as the name of your project. '
+                "Otherwise two projects on one cluster would run each other's tasks. If this project has "
+                'run without a prefix, "prefix": "" keeps the names of its tasks. See "Add a prefix" in '
+                "docs/guides/django.md"
+            )
+
         self._enqueues_on_commit = self.options.get("enqueue_on_commit", True)
-        self._prefixes = [self.options.get("prefix") or "", *self.options.get("old_prefixes", [])]
+        self._prefixes = [self.options["prefix"], *self.options.get("old_prefixes", [])]
         for prefix in self._prefixes:
             if not (isinstance(prefix, str) and _PREFIX.fullmatch(prefix)):
                 raise ImproperlyConfigured(
@@ -100,20 +107,6 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
     def list_handler_names(self, task: Any) -> list[str]:
         """The names under which workers offer a `@task`: the current one, then those of `old_prefixes`."""
         return [_to_name(prefix, task.module_path) for prefix in self._prefixes]
-
-    def check(self, **kwargs: Any) -> list[Any]:
-        """Django's system checks: warns with quorate.W001 if there is no prefix."""
-        if self._prefixes[0]:
-            return []
-        return [
-            checks.Warning(
-                f"TASKS[{self.alias!r}] has no prefix. If another project on the same cluster uses one of "
-                "this project's packages, such as Wagtail, each project will run tasks of the other.",
-                hint='Add "prefix": "NAME" to its OPTIONS. If the project already has waiting tasks or '
-                'schedules, also add "old_prefixes": [""]. See "Add a prefix" in docs/guides/django.md.',
-                id="quorate.W001",
-            )
-        ]
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Returns when the cluster has the task on disk. Raises what QuorateClient.submit does.

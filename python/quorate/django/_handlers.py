@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import socket
-import sys
 import traceback
 from typing import Any, cast
 
@@ -44,12 +43,6 @@ def register_tasks(discovers: bool) -> None:
         names = {name for backend in backends.values() for name in backend.list_handler_names(task)}
         for name in sorted(names):
             registry.add(name, Handler(function, qualifies_errors=True))
-
-    # A worker runs no system checks, and `manage.py check` may not have imported django.tasks in time.
-    for backend in backends.values():
-        for warning in backend.check():
-            if not warning.is_silenced():
-                print(warning, file=sys.stderr)
 
 
 class _Runner:

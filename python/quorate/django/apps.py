@@ -1,8 +1,11 @@
 from django.apps import AppConfig
+from django.tasks import task_backends
 
 
 class QuorateConfig(AppConfig):  # type: ignore[misc]
-    """Django checks task backends only if `django.tasks` is imported during its setup, as this app does."""
-
     name = "quorate.django"
     label = "quorate"
+
+    def ready(self) -> None:
+        """Django creates backends lazily, so a wrong option would otherwise fail a request, not the start."""
+        task_backends.all()

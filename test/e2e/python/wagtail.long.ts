@@ -89,9 +89,8 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
   cpSync(first.directory, second.directory, { recursive: true });
 
   await t.test('a site adds a prefix without stranding its tasks and schedules', async (t) => {
-    // Without a prefix or a worker, the site leaves tasks waiting under their plain names.
-    first.configure({});
-    t.match(await first.run('python manage.py check'), /quorate\.W001/);
+    // With an empty prefix and no worker, the site leaves tasks waiting under their plain names.
+    first.configure({ prefix: '' });
     await first.edit('create_pages(2)');
     const waiting = await client.listTasks({ state: 'unfinished' });
     const { name, input } = (waiting[0] as TaskView).run as { name: string; input: unknown };

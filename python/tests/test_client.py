@@ -189,18 +189,26 @@ class ClientTests(unittest.TestCase):
             (problem(401, "tokenInvalid"), "tokenInvalid"),
             (problem(507, "storageNearlyFull"), "storageNearlyFull"),
             ((403, "the page of a proxy"), "internal"),
+            *((problem(409, code), code) for code in ("queueFull", "stateFull", "uniqueConflict")),
         ]:
             address, bodies = self.serve(LOST, response)
             error = self.refusal(address)
             self.assertEqual([error.code, error.task_id], ["outcomeUnknown", bodies[0]["id"]])
             self.assertEqual(self.refusal(self.serve(problem(503, "noLeader"), response)[0]).code, code)
 
+    def test_the_refused_run_of_a_schedule_does_not_hide_a_lost_response(self):
+        for first, code in (LOST, "outcomeUnknown"), (problem(503, "noLeader"), "queueFull"):
+            address, _ = self.serve(first, problem(429, "queueFull"))
+            with self.assertRaises(QuorateError) as caught:
+                QuorateClient(address, "").run_schedule("a")
+            self.assertEqual(caught.exception.code, code)
+
     def test_a_wrong_address_does_not_hide_a_lost_response(self):
         web_site, manager = self.serve((404, ""))[0], self.serve(LOST)[0]
         self.assertEqual(self.refusal([web_site, manager]).code, "outcomeUnknown")
 
     def test_a_conclusive_refusal_keeps_its_code_after_a_lost_response(self):
-        for code in "invalidRequest", "taskConflict", "queueFull":
+        for code in "invalidRequest", "taskConflict":
             self.assertEqual(self.refusal(self.serve(LOST, problem(400, code))[0]).code, code)
 
     def test_no_submit_is_repeated_after_the_retry_window(self):
@@ -272,8 +280,8 @@ class ClientTests(unittest.TestCase):
 
     def test_submit_many_does_not_hide_an_unknown_outcome(self):
         for first in LOST, batch_response("outcomeUnknown", "outcomeUnknown", "overloaded"):
-            address, _ = self.serve(first, batch_response("taskFinished", "permissionDenied", "queueFull"))
-            self.assertEqual(self.submit_many(address, 3), [True, "outcomeUnknown", "queueFull"])
+            address, _ = self.serve(first, batch_response("taskFinished", "queueFull", "taskConflict"))
+            self.assertEqual(self.submit_many(address, 3), [True, "outcomeUnknown", "taskConflict"])
 
     def test_submit_many_tells_stored_unknown_and_unsent_tasks_apart(self):
         address, bodies = self.serve(batch_response(*[None] * 1000), LOST, window_ms=0)

@@ -583,6 +583,7 @@ export class Workload {
           const entry = entries[at] as Known;
           if (result.error === null) this.#checkAcknowledged(entry, result, who);
           else if (
+            result.error.code !== 'outcomeUnknown' &&
             !mayReject(entry.request, result.error.code) &&
             !wasFinished(result.error, entry.request)
           )

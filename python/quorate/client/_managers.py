@@ -81,18 +81,14 @@ CONCLUSIVE_CODES = frozenset(
         # The request itself is at fault, so the first try was refused too.
         "invalidRequest",
         "bodyTooLarge",
-        "upgradeUnfinished",
-        # The cluster gives these errors only after it has looked for a task with the same id.
+        # Another task has the id, so the first try cannot create a task any more.
         "taskConflict",
-        "uniqueConflict",
-        "dependencyNotFound",
-        "deadlineExceeded",
-        "queueFull",
-        "tooManyQueues",
-        "stateFull",
     ]
 )
-"""If a repeated submit gets one of these errors, no earlier try has created the task."""
+"""If a repeated submit gets one of these errors, no earlier try has created the task, or ever will.
+
+After an error such as queueFull, an earlier try may still arrive, and find room in the queue.
+"""
 
 _FIRST_TRY_SECONDS = 2.0
 _BUSY_TRY_SECONDS = 5.0
@@ -457,7 +453,8 @@ def _check_refused_repeat(call: _Call, refusal: QuorateError) -> None:
 
     For example, the token may have expired between the two tries.
     """
-    if call.route.startswith("submit") and refusal.code not in CONCLUSIVE_CODES:
+    creates_task = call.route.startswith("submit") or call.route == "triggerSchedule"
+    if creates_task and refusal.code not in CONCLUSIVE_CODES:
         raise refused_repeat_error(refusal) from refusal
 
 

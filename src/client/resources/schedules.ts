@@ -7,6 +7,7 @@ import { checkOptions } from '../check-options.js';
 import type { AnyWork, ScheduleOf } from '../handler-types.js';
 import type { List } from '../list.js';
 import { expandDefinition } from '../short-forms.js';
+import { unwrapSubmit } from '../tasks/refused-repeat.js';
 
 /** Throws or rejects if a worker would reject the input of the task. */
 type CheckTask = (task: Pick<TaskRequest, 'run' | 'array'> | undefined) => unknown;
@@ -90,6 +91,8 @@ export class SchedulesApi<Work extends AnyWork = AnyWork> {
   ): Promise<{ id: string; existing: boolean }> {
     checkOptions('schedules.run', options, { runId: true });
     const { runId = randomString(systemRandom, RUN_ID_LENGTH) } = options;
-    return this.#caller.request('triggerSchedule', { params: { id }, body: { runId } });
+    return this.#caller
+      .execute('triggerSchedule', { params: { id }, body: { runId } })
+      .then((result) => unwrapSubmit(`the run ${runId} of schedule ${id}`, result));
   }
 }

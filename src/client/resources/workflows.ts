@@ -1,4 +1,3 @@
-import { fromProblem } from '../../protocol/errors.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type {
   SubmittedWorkflow,
@@ -11,7 +10,7 @@ import type { Caller } from '../caller.js';
 import type { AnyWork, TaskWithId, WorkflowOf } from '../handler-types.js';
 import type { List } from '../list.js';
 import { expandDefinition } from '../short-forms.js';
-import { isConclusive, mayHaveBeenSubmitted } from '../tasks/refused-repeat.js';
+import { unwrapSubmit } from '../tasks/refused-repeat.js';
 import type { GetTaskOptions } from '../tasks/wait.js';
 
 export type AnyWorkflow = Omit<WorkflowRequest, 'tasks'> & {
@@ -47,12 +46,7 @@ export class WorkflowsApi<Work extends AnyWork = AnyWork> {
 
   async #send(body: WorkflowRequest): Promise<SubmittedWorkflow> {
     const result = await this.#caller.execute('submitWorkflow', { body });
-    if (result.kind === 'ok') return result.response;
-
-    const { problem, ambiguous } = result;
-    if (ambiguous && !isConclusive(problem.code))
-      throw mayHaveBeenSubmitted(`workflow ${body.id}`, problem.detail);
-    throw fromProblem(problem);
+    return unwrapSubmit(`workflow ${body.id}`, result);
   }
 
   /** The state and counts of a workflow or array. Rejects with `workflowNotFound`. */

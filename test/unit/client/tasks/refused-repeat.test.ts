@@ -13,10 +13,25 @@ type Submit = (client: QuorateClient) => Promise<unknown>;
 
 const DETAIL = 'the reason of the manager';
 
+/** An attempt that arrives at another time may get another answer. */
+const PASSING_REFUSALS = [
+  'tokenInvalid',
+  'permissionDenied',
+  'storageNearlyFull',
+  'queueFull',
+  'stateFull',
+  'tooManyQueues',
+  'uniqueConflict',
+  'dependencyNotFound',
+  'deadlineExceeded',
+  'upgradeUnfinished',
+] as const;
+
 const submitTask: Submit = (client) =>
   client.submit({ id: 'a', run: { type: 'exec', argv: ['true'] } });
 const submitWorkflow: Submit = (client) =>
   client.workflows.submit({ id: 'a', tasks: [{ id: 'b', run: { type: 'exec', argv: ['true'] } }] });
+const runSchedule: Submit = (client) => client.schedules.run('a');
 
 const refuseRequest = (code: ErrorCode): Answer => refusal(code, DETAIL);
 const refuseTask = (code: ErrorCode): Answer => ({
@@ -28,7 +43,8 @@ const refuseTask = (code: ErrorCode): Answer => ({
 async function getError(submit: Submit, answers: Answer[]): Promise<QuorateError> {
   const clock = new ManualClock();
   const cluster = new FakeCluster(clock);
-  cluster.intercept = ({ name }) => (name.startsWith('submit') ? (answers.shift() ?? null) : null);
+  cluster.intercept = ({ name }) =>
+    /^(submit|trigger)/.test(name) ? (answers.shift() ?? null) : null;
   const client = new QuorateClient({
     managers: cluster.addresses,
     transport: cluster.port(),
@@ -45,11 +61,12 @@ const CASES = [
   ['a request with tasks', submitTask, refuseRequest],
   ['one task of a request', submitTask, refuseTask],
   ['a workflow', submitWorkflow, refuseRequest],
+  ['the run of a schedule', runSchedule, refuseRequest],
 ] as const;
 
 for (const [subject, submit, refuse] of CASES) {
   t.test(`the refusal of ${subject} does not hide an earlier attempt`, async (t) => {
-    for (const code of ['tokenInvalid', 'permissionDenied', 'storageNearlyFull'] as const) {
+    for (const code of PASSING_REFUSALS) {
       const repeated = await getError(submit, ['lose', refuse(code)]);
       t.equal(repeated.code, 'outcomeUnknown', `${code} after a lost response`);
       t.match(repeated.message, new RegExp(` a may have been submitted.*${DETAIL}`));
@@ -60,7 +77,7 @@ for (const [subject, submit, refuse] of CASES) {
   });
 
   t.test(`a conclusive refusal of ${subject} keeps its code after a lost response`, async (t) => {
-    for (const code of ['invalidRequest', 'taskConflict', 'queueFull'] as const) {
+    for (const code of ['invalidRequest', 'taskConflict'] as const) {
       const error = await getError(submit, ['lose', refuse(code)]);
       t.equal(error.code, code);
     }

@@ -596,6 +596,12 @@ export type Outcome =
   | { readonly code: 'tooManyPausedGroups'; readonly queue: string }
   | { readonly code: 'tooManyGroupLimits'; readonly queue: string }
   | { readonly code: 'haltNeedsOrder'; readonly queue: string }
+  | {
+      readonly code: 'invalidLimiter';
+      readonly queue: string;
+      readonly limitedBy: string;
+      readonly problem: LimiterProblem;
+    }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
   /**
@@ -675,3 +681,6 @@ export interface CommandBatch {
   /** The proposer's cluster version, from version 7 on. Only a salvage reads this field. */
   readonly version?: number;
 }
+
+/** Why a queue cannot name another queue in `limitedBy`. The last two would make a chain. */
+export type LimiterProblem = 'self' | 'unknown' | 'limiterIsSharer' | 'hasSharers';

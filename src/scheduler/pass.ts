@@ -39,6 +39,7 @@ import type {
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
+import { haveSameLimit } from '../cluster/state/queues/shared-limits.js';
 import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
 import { findQueue } from '../cluster/state/queues/table.js';
 import type { AssignedPair } from '../model/command.js';
@@ -353,11 +354,12 @@ export class Pass {
   }
 
   #keepStartForPreemptor(queue: string): boolean {
+    const { queues } = this.#context.state;
     for (const preemption of this.#preemptors?.values() ?? []) {
       if (this.#withKeptStart.has(preemption)) continue;
-      if (schedulingQueueOf(preemption.holder) !== queue) continue;
+      if (!haveSameLimit(queues, schedulingQueueOf(preemption.holder), queue)) continue;
       this.#withKeptStart.add(preemption);
-      this.#order.keepStart(preemption.holder);
+      this.#order.keepStart(preemption.holder, 'preemption');
       return true;
     }
     return false;
@@ -376,7 +378,7 @@ export class Pass {
       const canHolderStart = this.#search.find(reservation.spec, query) !== null;
       if (canHolderStart) continue;
       this.#withKeptStart.add(reservation);
-      this.#order.keepStart(reservation.spec);
+      this.#order.keepStart(reservation.spec, 'largeTask');
       return true;
     }
     return false;
@@ -454,7 +456,8 @@ export class Pass {
 
       // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
       const entry = findQueue(state.queues, queue) as QueueEntry;
-      if (findQueueBlocker(state, entry, state.nowMs)) classes.hold(queue);
+      if (findQueueBlocker(state, entry, state.nowMs))
+        classes.hold(queue, entry.settings.limitedBy);
     }
   }
 

@@ -51,7 +51,7 @@ import type {
   SchedulingClass,
 } from '../cluster/state/entries.js';
 import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/nodes/placement.js';
-import { isPaused } from '../cluster/state/queues/paused.js';
+import { countActive, isQueuePaused } from '../cluster/state/queues/shared-limits.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/table.js';
 import type { AssignedPair, Command } from '../model/command.js';
 import { schedulingQueueOf } from '../model/queue.js';
@@ -186,14 +186,14 @@ export class Prefetcher {
     order.addArrivals(arrivals);
 
     const arriving = groupByRequirements(arrivals).filter(
-      ({ requirements }) => !isPaused(state.paused, schedulingQueueOf(requirements)),
+      ({ requirements }) => !isQueuePaused(state, schedulingQueueOf(requirements)),
     );
     for (const { requirements } of arriving) dropContestedNodes(candidates, requirements);
 
     const startable: SchedulingClass[] = [];
     for (const schedulingClass of state.queues.active) {
       const { name } = schedulingClass.queueEntry;
-      if (isPaused(state.paused, name)) continue;
+      if (isQueuePaused(state, name)) continue;
       order.add(schedulingClass);
       const waitsForLimit = this.#waitsForLimit(schedulingClass, order, nowMs);
       dropContestedNodes(candidates, schedulingClass, waitsForLimit);
@@ -233,12 +233,13 @@ export class Prefetcher {
     order: TaskOrder,
     nowMs: ClusterTime,
   ): boolean {
-    const { name, active } = queueEntry;
+    const { name, limiter } = queueEntry;
     if (!order.isLimited(name)) return false;
     const isHeldBack = heldByGroup > 0 || !order.isOpen(name);
     if (!isHeldBack) return false;
 
     // The limit opens when an active task ends, or when enough time has passed.
+    const active = countActive(limiter ?? queueEntry);
     return active > 0 || nextLimitOpensAt(this.#context.state.queues) <= nowMs + LIMIT_HORIZON_MS;
   }
 

@@ -194,7 +194,7 @@ export class Scheduler implements PlacementObserver, PassContext {
 
     const large = this.reservations.findAhead(spec).map((reservation) => reservation.spec);
     for (const holder of [...urgent, ...large]) {
-      order.keepStart(holder);
+      order.keepStart(holder, urgent.includes(holder) ? 'preemption' : 'largeTask');
       if (!order.allows(spec)) return holder;
     }
     return undefined;
@@ -241,7 +241,13 @@ export class Scheduler implements PlacementObserver, PassContext {
     const hasWaitingWork = classes.awake.size > 0 || hasWriters || this.inFlight.opensGroups;
     if (!hasWaitingWork && !this.#mayStartOrReserve(arrivals)) return pairs;
 
-    const order = new TaskOrder(state, this.inFlight, nowMs, this.prefetcher.countWaiting());
+    const order = new TaskOrder(
+      state,
+      this.inFlight,
+      nowMs,
+      this.prefetcher.countWaiting(),
+      this.nodes,
+    );
     const isComplete = new Pass(this, order, pairs).run(maxPairs, arrivals);
     if (!isComplete) this.hasMore = true;
 

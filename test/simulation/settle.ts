@@ -12,7 +12,7 @@ import { SHOP } from './checkers/deployments.js';
 import { findDeviation } from './checkers/services.js';
 import { checkState } from './checkers/states.js';
 import { MAIL } from './probation/mailers.js';
-import { LIMITED_QUEUES } from './queues/settings.js';
+import { LIMITED_QUEUES, SHARED_QUEUE } from './queues/settings.js';
 import { DeploymentWorkload } from './services/deployments.js';
 import { isGoodVersion, ServiceWorkload } from './services/services.js';
 import type { Workload } from './workload.js';
@@ -238,7 +238,7 @@ async function undrainAndResume(world: World, healthyAt: number): Promise<void> 
     );
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
 
-  for (const queue of LIMITED_QUEUES)
+  for (const queue of [...LIMITED_QUEUES, SHARED_QUEUE])
     await operate(world, (client) => client.queues.reset(queue), []);
 
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.

@@ -13,7 +13,7 @@ import { SimRandom } from '../support/simulated/random.js';
 import type { Process } from '../support/simulated/scheduler.js';
 import { canonical } from './checkers/ledger.js';
 import { MailerWorkload } from './probation/mailers.js';
-import { drawQueueSettings, LIMITED_QUEUES } from './queues/settings.js';
+import { drawLimiter, drawQueueSettings, LIMITED_QUEUES, SHARED_QUEUE } from './queues/settings.js';
 import { DeploymentWorkload } from './services/deployments.js';
 import { ServiceWorkload, silenceWorker } from './services/services.js';
 import { StepWorkload } from './steps/steps.js';
@@ -297,17 +297,25 @@ export class Workload {
     });
   }
 
-  /** In the background, changes the limits of two queues until the cluster is healed. */
+  /** In the background, changes the limits of three queues until the cluster is healed. */
   #changeQueues(meanMs: number): void {
     const random = this.#queues;
     const { haste } = this.#world.plan;
     this.process.at(random.exponential(meanMs / haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#startOperation('schedule', async () => {
-        await this.client.queues.upsert(random.pick(LIMITED_QUEUES), {
+        const name = random.pick([...LIMITED_QUEUES, SHARED_QUEUE]);
+        const settings = {
           ...drawQueueSettings(random, haste),
           retention: { succeeded: random.pick([null, 0]), failed: random.pick([null, 5000]) },
-        });
+        };
+        await this.client.queues
+          .upsert(name, { ...settings, limitedBy: drawLimiter(random, name) })
+          .catch((error) => {
+            // The draw may be a chain or an unknown queue, or may come before cluster version 11.
+            if (error.field !== 'limitedBy' && error.code !== 'upgradeUnfinished') throw error;
+            return this.client.queues.upsert(name, settings);
+          });
       });
       this.#changeQueues(8000);
     });

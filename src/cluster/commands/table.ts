@@ -23,6 +23,7 @@ import {
   checkCertificate,
   checkCluster,
   checkQueue,
+  checkQueueChange,
   checkSchedule,
   checkSecret,
   checkService,
@@ -161,11 +162,11 @@ const COMMANDS: {
   },
   pauseGroup: { apply: pauseGroup, subject: queue, permit: checkQueue },
   resumeGroup: { apply: resumeGroup, subject: queue, permit: checkQueue },
-  upsertQueue: { apply: upsertQueue, subject: queueByName, permit: checkQueue },
+  upsertQueue: { apply: upsertQueue, subject: queueByName, permit: checkQueueChange },
   resetQueue: {
     apply: (context, { name }) => resetQueue(context, name),
     subject: queueByName,
-    permit: checkQueue,
+    permit: checkQueueChange,
   },
 
   registerNode: { apply: registerNode, subject: node, actor: () => WORKER_OF_NODE },

@@ -46,7 +46,7 @@ import { addLabels } from './nodes/label-index.js';
 import { addUsage } from './nodes/placement.js';
 import { getOrCreateGroup } from './queues/groups.js';
 import { indexHalt } from './queues/ordered-groups.js';
-import { addQueueUsage, getOrCreateQueue } from './queues/table.js';
+import { addQueueUsage, getOrCreateQueue, linkLimiter } from './queues/table.js';
 import { setGroupPause } from './queues/waiting-tasks.js';
 import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';
 import type { ClusterState, TaskEntry } from './state.js';
@@ -254,6 +254,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       const queue = Object.assign(getOrCreateQueue(queues, name), fields);
       if (settings !== null) queue.settings = pickFields(queue.settings, settings);
       queues.bytes += groupLimitsBytes(queue.settings);
+      linkLimiter(queues, queue);
       queues.touched.add(queue);
     },
     logical: ({ settings, ...queue }) => [

@@ -23,6 +23,7 @@ import type { PlacementOptions, Resources, SharedOptions, Task } from '../../mod
 import type { TaskKind } from '../../model/tasks/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { RunKind } from '../../model/worker-features.js';
+import type { StartShares } from './queues/start-shares.js';
 import type { WaitTimes } from './queues/wait-times.js';
 import type { Heap } from './util/heap.js';
 import type { StickyMap } from './util/sticky-map.js';
@@ -163,7 +164,7 @@ export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
 /** All queues, and the indexes of their pending tasks (waiting-tasks.ts). */
 export interface Queues {
-  /** The queues that have settings, a hold (see `heldUntil`) or unfinished jobs. */
+  /** The queues that have settings, sharers, a hold (see `heldUntil`) or unfinished jobs. */
   readonly byName: Map<string, QueueEntry>;
   /** The queues of unfinished workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
   readonly internal: Map<string, QueueEntry>;
@@ -245,6 +246,10 @@ export interface QueueEntry extends LimitedEntry {
   readonly kind: TaskKind;
   /** The object QUEUE_SETTINGS itself if the queue has none of its own. */
   settings: QueueSettings;
+  /** The queue that `settings.limitedBy` names, or null (queues/shared-limits.ts). */
+  limiter: QueueEntry | null;
+  /** null unless other queues name this queue in `limitedBy`. */
+  sharing: Sharing | null;
   /** The slots of its active attempts. */
   slots: number;
   /** The value of `Queues.turn` when the queue last started a task. The lowest turn goes first. */
@@ -277,6 +282,15 @@ export interface QueueEntry extends LimitedEntry {
   readonly heldGroups: Set<GroupEntry>;
   /** The groups that have a `pausedAt`. */
   readonly pausedGroups: Set<GroupEntry>;
+}
+
+/** What a queue knows about the queues that share its limit. Not stored. */
+export interface Sharing {
+  /** Never empty. The order differs after a restart. */
+  readonly sharers: Set<QueueEntry>;
+  /** How many attempts of the sharers are on nodes. */
+  active: number;
+  readonly shares: StartShares;
 }
 
 /** The place of a group in the round of its queue (queues/groups.ts). Not stored. */

@@ -18,6 +18,7 @@ import {
   boolean,
   duration,
   gracePeriod,
+  id,
   integer,
   type MapOf,
   map,
@@ -132,6 +133,13 @@ export const DEFAULTABLE_ROWS = having(TASK_ROWS, 'queueDefault');
 
 export const QUEUE_ROWS = {
   ...limits('the queue'),
+  limitedBy: option(id, {
+    default: null,
+    description:
+      'Another queue whose concurrency, rate limit, pause and postponement also apply to this queue. All queues that name it share its limits',
+    placeholder: 'queue',
+    since: 11,
+  }),
   perGroup: section(GROUP_ROWS, defaultsOf(GROUP_ROWS), {
     description: 'Limits that apply to each group separately. Tasks without a group are exempt',
     flag: 'group',
@@ -157,7 +165,7 @@ export const QUEUE_ROWS = {
   weight: option(number(0.001, 1000), {
     default: 1,
     description:
-      "The queue's share of the slots, relative to other queues that have tasks of the same priority",
+      "The queue's share of the slots, or of a shared rate limit, relative to other queues that have tasks of the same priority",
   }),
   retention: section(RETENTION_ROWS, defaultsOf(RETENTION_ROWS), {
     description: 'How long finished tasks are kept, by outcome',

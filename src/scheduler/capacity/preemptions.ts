@@ -165,7 +165,7 @@ export class Preemptions {
     const order = new TaskOrder(state, inFlight, nowMs);
     const holders = this.#releaseFutile(search, nowMs);
     // A queue's limits allow only so many starts, and each holder will need one of them.
-    for (const task of holders.values()) order.keepStart(task);
+    for (const task of holders.values()) order.keepStart(task, 'preemption');
 
     const lowest = this.#lowestPriority;
     for (const schedulingClass of state.queues.active) {
@@ -228,7 +228,7 @@ export class Preemptions {
       if (found === 'free') {
         // An ordinary pass will start the task.
         order.skipClass();
-        order.keepStart(task);
+        order.keepStart(task, 'preemption');
       } else if (found !== null) {
         order.take();
         search.take(found);
@@ -268,7 +268,7 @@ export class Preemptions {
     const ahead = reservations.findAhead(task).find(({ spec }) => !withKeptStart.has(spec.id));
     if (ahead === undefined || reservations.findOwn(task, task) !== undefined) return false;
     withKeptStart.add(ahead.spec.id);
-    order.keepStart(ahead.spec);
+    order.keepStart(ahead.spec, 'largeTask');
     return true;
   }
 

@@ -31,8 +31,9 @@
 import { excludesNode } from '../../cluster/queries/nodes/avoidance.js';
 import { getInstanceLoad } from '../../cluster/queries/services/services.js';
 import { rankOf } from '../../cluster/queries/tasks/preemption.js';
-import type { NodeEntry, Requirements } from '../../cluster/state/entries.js';
+import type { NodeEntry, Requirements, TaskEntry } from '../../cluster/state/entries.js';
 import { canPlace, hasKeptRoom, NO_LOAD } from '../../cluster/state/nodes/placement.js';
+import { haveSameLimit } from '../../cluster/state/queues/shared-limits.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -81,6 +82,9 @@ const PATIENCE_MS = 30_000;
  * room, judging by the ages of their tasks.
  */
 const STUCK_FACTOR = 16;
+
+/** A node stays reserved while a shared rate limit is closed for at most this long. */
+const MAX_RATE_WAIT_MS = 60_000;
 
 export interface Reservation {
   /** The holder, as it was when the reservation was made. */
@@ -207,7 +211,7 @@ export class Reservations {
       ({ spec: holder }) =>
         holder.options.priority >= spec.options.priority &&
         holder.id !== spec.id &&
-        schedulingQueueOf(holder) === schedulingQueueOf(spec),
+        haveSameLimit(this.#state.queues, schedulingQueueOf(holder), schedulingQueueOf(spec)),
     );
   }
 
@@ -391,8 +395,21 @@ export class Reservations {
       sameRequirements(task, spec) &&
       !this.#inFlight.assigns(task) &&
       !excludesNode(this.#state, task, indexed.node) &&
-      findStartBlocker(this.#state, task, this.#nowMs) === null
+      this.#mayStartSoon(task)
     );
+  }
+
+  /**
+   * Other queues keep closing a shared rate limit. If that ended the reservation, the holder would
+   * never collect its room.
+   */
+  #mayStartSoon(task: TaskEntry): boolean {
+    const blocker = findStartBlocker(this.#state, task, this.#nowMs);
+    if (blocker === null) return true;
+
+    const { limit, queue, until } = blocker;
+    const isSharedRate = limit === 'rateLimit' && queue?.sharing != null;
+    return isSharedRate && until !== null && until <= this.#nowMs + MAX_RATE_WAIT_MS;
   }
 
   #moveIfBetter(reservation: Reservation, other: IndexedNode): void {

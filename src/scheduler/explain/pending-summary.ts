@@ -8,6 +8,7 @@ import { toClusterPause } from '../../cluster/state/queues/paused.js';
 import {
   findSpentQuota,
   findStartBlocker,
+  type SpentQuota,
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
 import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
@@ -119,8 +120,15 @@ function describeLimits(
   const sentences = [describeLimit(task, blocker, time)];
   const quota = findSpentQuota(task, nowMs);
   if (quota !== null)
-    sentences.push(`The quota of its ${quota.of} is spent until ${time(quota.until)}.`);
+    sentences.push(
+      `The quota of ${nameQuotaOwner(task, quota)} is spent until ${time(quota.until)}.`,
+    );
   return sentences;
+}
+
+function nameQuotaOwner({ schedulingClass }: TaskEntry, { queue }: SpentQuota): string {
+  if (queue === null) return 'its group';
+  return queue === schedulingClass.queueEntry ? 'its queue' : `queue ${queue.name}`;
 }
 
 function describeLimit(

@@ -273,7 +273,10 @@ export class InFlight implements KnownEffects {
     batch.queues.succeed(task);
     batch.succeededEpochs.push(task.status.epoch);
     this.#succeededEpochs.add(task.status.epoch);
-    this.observer?.queueOpened(task.schedulingClass.queueEntry.name);
+
+    const { name, limiter } = task.schedulingClass.queueEntry;
+    this.observer?.queueOpened(name);
+    if (limiter !== null) this.observer?.queueOpened(limiter.name);
   }
 
   #recordLoadChange(batch: Batch, change: LoadChange): void {

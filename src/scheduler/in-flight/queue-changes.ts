@@ -43,7 +43,12 @@ interface QueueChange {
   /** Tasks without a group are under the group ''. */
   readonly groups: Map<string, UsageChange>;
   /** Each task that becomes due (1) or starts (-1). `position` orders them within the batch. */
-  readonly due: { readonly group: string; readonly sign: 1 | -1; readonly position: number }[];
+  readonly due: {
+    readonly group: string;
+    readonly priority: number;
+    readonly sign: 1 | -1;
+    readonly position: number;
+  }[];
 }
 
 /** What one batch in flight will change for the limits and turns of queues and groups. */
@@ -53,24 +58,34 @@ export class QueueChanges {
   /** The groups in which attempts end. */
   readonly endedGroups: GroupEntry[] = [];
   readonly byQueue = new Map<string, QueueChange>();
-  readonly #at: ClusterTime;
+  /** The time of the batch. */
+  readonly at: ClusterTime;
 
-  /** `at` is the time of the batch. */
   constructor(at: ClusterTime) {
-    this.#at = at;
+    this.at = at;
   }
 
   /** Records that the task becomes due after the first `starts` starts of the batch. */
   arrive(spec: TaskSpec, starts: number): void {
     // Starts have whole positions, so the half sorts the arrival between two of them.
-    this.#getQueue(spec).due.push({ group: spec.own.group, sign: 1, position: starts + 0.5 });
+    this.#getQueue(spec).due.push({
+      group: spec.own.group,
+      priority: spec.options.priority,
+      sign: 1,
+      position: starts + 0.5,
+    });
   }
 
   start(spec: TaskSpec): void {
     this.starts++;
-    this.#getQueue(spec).due.push({ group: spec.own.group, sign: -1, position: this.starts });
+    this.#getQueue(spec).due.push({
+      group: spec.own.group,
+      priority: spec.options.priority,
+      sign: -1,
+      position: this.starts,
+    });
     for (const change of this.#changesOf(spec)) {
-      change.starts.push(this.#at);
+      change.starts.push(this.at);
       change.slots += fairSlots(spec.options.resources);
       change.lastStart = this.starts;
     }

@@ -105,6 +105,8 @@ export class ClassIndex {
   readonly awake = new Map<string, Set<Bucket>>();
   /** Like `awake`, for the queues that a limit or pause holds back. */
   readonly #held = new Map<string, Set<Bucket>>();
+  /** The held queues that share a limit, by the queue that has the limit. */
+  readonly #heldSharers = new Map<string, Set<string>>();
   /** An upper bound on the slots that a task of any bucket needs. */
   #maxSlots = 0;
   readonly #state: ClusterState;
@@ -252,16 +254,24 @@ export class ClassIndex {
     deleteFrom(this.awake, bucket.queue, bucket);
   }
 
-  /** Keeps the queue out of all passes until `unhold`. */
-  hold(queue: string): void {
+  /** Keeps the queue out of all passes until `unhold` is called for the queue or its limiter. */
+  hold(queue: string, limiter: string | null): void {
     move(this.awake, this.#held, queue);
+    if (limiter !== null) addTo(this.#heldSharers, limiter, queue);
   }
 
-  /** Lets passes read the queue again, or all queues if `queue` is null. */
+  /** Lets passes read the queue and its sharers again, or all queues if `queue` is null. */
   unhold(queue: string | null): void {
-    if (this.#held.size === 0) return;
-    for (const name of queue === null ? this.#held.keys() : [queue])
-      move(this.#held, this.awake, name);
+    if (this.#held.size + this.#heldSharers.size === 0) return;
+    if (queue === null) {
+      for (const name of this.#held.keys()) move(this.#held, this.awake, name);
+      this.#heldSharers.clear();
+      return;
+    }
+
+    move(this.#held, this.awake, queue);
+    for (const name of this.#heldSharers.get(queue) ?? []) move(this.#held, this.awake, name);
+    this.#heldSharers.delete(queue);
   }
 
   /** Wakes the bucket if any node is suitable for it, and otherwise lists it as unmatched. */

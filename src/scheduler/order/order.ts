@@ -8,7 +8,8 @@
  * 1. Instances of services go before jobs, so that a backlog of jobs cannot starve a service.
  * 2. The task with the higher priority goes first, whichever queue it is in.
  * 3. The queue that uses the fewest slots in proportion to its weight goes first. Queues that are
- *    equal in this respect take turns.
+ *    equal in this respect take turns. Queues that share a rate limit may be compared by their
+ *    starts instead (shared-limits.ts).
  * 4. Within that queue, the group whose turn it is goes first (cluster/state/queues/groups.ts).
  * 5. Within that group, the older task goes first.
  *
@@ -49,6 +50,7 @@ import {
   urgentFirst,
 } from '../../cluster/state/queues/groups.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
+import { findSharedLimit } from '../../cluster/state/queues/shared-limits.js';
 import { ungroupedTasks } from '../../cluster/state/queues/start-order.js';
 import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -63,7 +65,7 @@ import {
 import { countAllowed } from '../../model/queues/rate-limit.js';
 import { placeOf, type TaskSpec } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
-import { groupBy } from '../../model/util/multimap.js';
+import { getOrCreate, groupBy } from '../../model/util/multimap.js';
 import type { InFlight } from '../in-flight/in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.js';
 import {
@@ -72,6 +74,8 @@ import {
   sumChanges,
   type UsageChange,
 } from '../in-flight/queue-changes.js';
+import type { NodeIndex } from '../nodes/node-index.js';
+import { type SharedChange, SharedLimit, sumSharedChanges } from './shared-limits.js';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {
@@ -129,6 +133,18 @@ interface PassQueue extends Contender {
   /** The groups that have a task, and may start it. */
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
+  /** null unless the queue shares a limit with other queues. */
+  readonly rivals: Rivals | null;
+  /** The index in `rivals.ready`, or -1. */
+  rivalIndex: number;
+  /** Where the queue's next start is among the starts of its rivals (start-shares.ts). */
+  position: number;
+}
+
+/** The queues that share one limit. Only the first of them is in the heap of all ready queues. */
+interface Rivals {
+  readonly limit: SharedLimit;
+  readonly ready: Heap<PassQueue>;
 }
 
 /**
@@ -153,6 +169,19 @@ function queueFirst(a: PassQueue, b: PassQueue): boolean {
   return usageDifference === 0 ? ranksFirst(a, b) : usageDifference < 0;
 }
 
+function fewestStartsFirst(a: PassQueue, b: PassQueue): boolean {
+  const positionDecides = a.priority === b.priority && a.position !== b.position;
+  return positionDecides ? a.position < b.position : ranksFirst(a, b);
+}
+
+function setRivalIndex(queue: PassQueue, index: number): void {
+  queue.rivalIndex = index;
+}
+
+/** Whether the queue's own limits and its shared limit allow another start. */
+const mayStart = ({ allowed, rivals }: PassQueue): boolean =>
+  allowed > 0 && (rivals === null || rivals.limit.isOpen);
+
 /**
  * PERF: the cost is O(classes added + tasks in flight + log n for each task), no matter how many
  * tasks are held back.
@@ -169,19 +198,25 @@ export class TaskOrder {
   /** Closed lanes that reports in flight, or the time since the last batch, may open. */
   readonly #freedLanes: ReadonlyMap<SchedulingClass, readonly Lane[]>;
   readonly #prefetched: ReadonlyMap<string, number> | null;
+  readonly #nodes: NodeIndex | null;
+  /** By the queue that has the limit. PERF: both maps stay null unless a queue shares a limit. */
+  #rivals: Map<QueueEntry, Rivals> | null = null;
+  #sharedChanges: ReadonlyMap<QueueEntry, SharedChange> | null = null;
   /** The highest turn so far. It begins beyond the turns of the starts in flight. */
   #turn: number;
 
   /**
    * `prefetched` says, for each queue, how many of its tasks are waiting on nodes and use no slot
-   * yet.
+   * yet. Without `nodes`, the order assumes that the cluster is full, so that no shared rate binds.
    */
   constructor(
     state: ClusterState,
     inFlight: InFlight,
     nowMs: ClusterTime,
     prefetched: ReadonlyMap<string, number> | null = null,
+    nodes: NodeIndex | null = null,
   ) {
+    this.#nodes = nodes;
     this.#prefetched = prefetched;
     this.#state = state;
     this.#inFlight = inFlight;
@@ -194,7 +229,7 @@ export class TaskOrder {
 
   /** Whether the queue may start another task in this pass. */
   isOpen(queueName: string): boolean {
-    return this.#getQueue(queueName).allowed > 0;
+    return mayStart(this.#getQueue(queueName));
   }
 
   /**
@@ -204,7 +239,7 @@ export class TaskOrder {
    */
   add(schedulingClass: SchedulingClass): void {
     const queue = this.#getQueue(schedulingClass.queueEntry.name);
-    if (queue.allowed <= 0 || this.#isSkippedByClass.has(schedulingClass)) return;
+    if (!mayStart(queue) || this.#isSkippedByClass.has(schedulingClass)) return;
     this.#isSkippedByClass.set(schedulingClass, false);
 
     const { priorityQueues, openLanes } = schedulingClass;
@@ -232,7 +267,7 @@ export class TaskOrder {
   wouldLead(queueName: string, rank: TurnRank, isGrouped: boolean): boolean {
     const queue = this.#getQueue(queueName);
     const next = queue.ready.first;
-    if (queue.allowed <= 0) return false;
+    if (!mayStart(queue)) return false;
     if (next === undefined) return true;
     return ranksFirst(isGrouped ? rank : { ...rank, turn: this.#getGroup(queue, '').turn }, next);
   }
@@ -241,7 +276,7 @@ export class TaskOrder {
   addArrivals(arrivals: WaitingTask[]): void {
     for (const { requirements, tasks } of groupByRequirements(this.#selectStartable(arrivals))) {
       const queue = this.#getQueue(schedulingQueueOf(requirements));
-      if (queue.allowed <= 0) continue;
+      if (!mayStart(queue)) continue;
       for (const members of groupBy(tasks, (task) => task.own.group).values())
         this.#addStream(queue, inOrder(this.#state, members), requirements, null);
       this.#rankQueue(queue);
@@ -278,6 +313,8 @@ export class TaskOrder {
     queue.slots += fairSlots((group.streams.first as Stream).requirements.options.resources);
     queue.allowed--;
     group.allowed--;
+    queue.rivals?.limit.charge();
+    queue.rivals?.limit.shares.recordStart(queue, queue.priority);
     this.#turn++;
     queue.turn = this.#turn;
     group.turn = this.#turn;
@@ -287,24 +324,27 @@ export class TaskOrder {
   /** Whether the limits allow such a task another start in this pass. */
   allows(spec: TaskSpec): boolean {
     const queue = this.#getQueue(schedulingQueueOf(spec));
-    return queue.allowed > 0 && this.#getGroup(queue, spec.own.group).allowed > 0;
+    return mayStart(queue) && this.#getGroup(queue, spec.own.group).allowed > 0;
   }
 
-  /** Whether the queue or its groups have a concurrency or a rate limit. */
+  /** Whether the queue shares a limit, or it or its groups have a concurrency or a rate limit. */
   isLimited(queueName: string): boolean {
-    return hasLimits(this.#getQueue(queueName).settings);
+    const { settings, rivals } = this.#getQueue(queueName);
+    return rivals !== null || hasLimits(settings);
   }
 
   /**
    * Sets aside one of the starts that the limits allow, for a task that is waiting for its reserved
-   * node.
+   * node. A `largeTask` may wait for hours, so it must not keep a shared rate from the other queues.
    */
-  keepStart(spec: TaskSpec): void {
+  keepStart(spec: TaskSpec, reason: 'preemption' | 'largeTask'): void {
     const queue = this.#getQueue(schedulingQueueOf(spec));
     const group = this.#getGroup(queue, spec.own.group);
     const { entry } = queue;
     queue.allowed--;
     group.allowed--;
+    if (reason === 'largeTask') queue.rivals?.limit.keepPlace();
+    else queue.rivals?.limit.charge();
 
     // If groups compete for the queue's limit, another start in this group would use up the turn
     // that the reserved task needs. `entry.groups` includes the task's own group, except that tasks
@@ -342,7 +382,7 @@ export class TaskOrder {
 
   /** Finds the queue's next task, reading only the lanes that could have it. */
   #rankQueue(queue: PassQueue): void {
-    while (queue.allowed > 0) {
+    while (mayStart(queue)) {
       const group = queue.ready.first;
       const cursor = queue.cursors.first;
       const isUnreadLaneFirst =
@@ -362,11 +402,27 @@ export class TaskOrder {
       } else {
         queue.priority = group.priority;
         queue.queuedSeq = group.queuedSeq;
-        this.#ready.upsert(queue, queue.heapIndex);
+        this.#setReady(queue, true);
         return;
       }
     }
-    this.#ready.delete(queue.heapIndex);
+    this.#setReady(queue, false);
+  }
+
+  /** Moves the queue to its position among the ready queues, or takes it out. */
+  #setReady(queue: PassQueue, isReady: boolean): void {
+    if (queue.rivals === null) {
+      if (isReady) this.#ready.upsert(queue, queue.heapIndex);
+      else this.#ready.delete(queue.heapIndex);
+      return;
+    }
+
+    const { limit, ready } = queue.rivals;
+    this.#ready.delete(ready.first?.heapIndex ?? -1);
+    queue.position = limit.shares.getPosition(queue, queue.priority);
+    if (isReady) ready.upsert(queue, queue.rivalIndex);
+    else ready.delete(queue.rivalIndex);
+    if (limit.isOpen && ready.first !== undefined) this.#ready.push(ready.first);
   }
 
   /** Turns the cursor's lane into a stream, and moves the cursor to the next lane of its class. */
@@ -449,9 +505,27 @@ export class TaskOrder {
       turns: foreseeTurns(this.#changes, name, entry),
       ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),
       cursors: new Heap(cursorFirst),
+      rivals: entry === undefined ? null : this.#getRivals(entry),
+      rivalIndex: -1,
+      position: 0,
     };
     this.#queues.set(name, queue);
     return queue;
+  }
+
+  #getRivals(entry: QueueEntry): Rivals | null {
+    const limiter = findSharedLimit(entry);
+    if (limiter === null) return null;
+
+    this.#rivals ??= new Map();
+    return getOrCreate(this.#rivals, limiter, () => {
+      this.#sharedChanges ??= sumSharedChanges(this.#state, this.#changes);
+      const change = this.#sharedChanges.get(limiter);
+      const limit = new SharedLimit(this.#state, limiter, this.nowMs, change);
+      const isBoundByRate = this.#nodes !== null && limit.isBoundByRate(this.#nodes);
+      const before = isBoundByRate ? fewestStartsFirst : queueFirst;
+      return { limit, ready: new Heap(before, setRivalIndex) };
+    });
   }
 
   #findFreedLanes(): Map<SchedulingClass, Lane[]> {

@@ -174,6 +174,7 @@ function checkAssigned(state: ClusterState, task: TaskEntry, node: NodeEntry): v
     'is under a limit':
       (settings.concurrency ?? settings.rateLimit ?? group?.concurrency ?? group?.rateLimit) !=
       null,
+    'shares a limit': settings.limitedBy !== null,
     'reserves resources':
       options.resources.cpuMillis +
         options.resources.memoryMiB +

@@ -18,7 +18,7 @@ interface Account {
  * the counters of the state. Settings must be replaced as a whole, by a command with an actor.
  */
 export class QueueChecker {
-  readonly stats = { atConcurrency: 0, atRate: 0, ordered: 0 };
+  readonly stats = { atConcurrency: 0, atRate: 0, ordered: 0, shared: 0 };
   readonly #specs = new Map<string, TaskSpec>();
   readonly #settings = new Map<string, QueuePatch>();
   /** By queue, then by group; null for the whole queue. */
@@ -59,7 +59,6 @@ export class QueueChecker {
 
   #start(spec: TaskSpec, group: string | null, { active, unfinished, starts }: Account): void {
     const settings = this.#settings.get(queueOf(spec));
-    const { concurrency, rateLimit } = getLimits(settings, group);
     const subject = `${spec.id} starts in ${queueOf(spec)}, group ${group},`;
 
     if (group !== null && settings?.ordered === true) {
@@ -69,9 +68,36 @@ export class QueueChecker {
     }
 
     active.add(spec.id);
-    if (active.size > (concurrency ?? active.size))
-      fail('limits', `${subject} as one of ${active.size}; the concurrency is ${concurrency}`);
-    if (active.size === concurrency) this.stats.atConcurrency++;
+    if (group !== null) {
+      this.#charge(subject, getLimits(settings, group), active.size, starts);
+      return;
+    }
+
+    this.#chargeQueue(subject, queueOf(spec));
+    if (settings?.limitedBy == null) return;
+    this.#chargeQueue(`${subject} under the limit of ${settings.limitedBy},`, settings.limitedBy);
+    this.stats.shared++;
+  }
+
+  /** The limits of a queue count its own attempts, and those of the queues that name it. */
+  #chargeQueue(subject: string, queue: string): void {
+    const sharers = [...this.#settings].filter(([, { limitedBy }]) => limitedBy === queue);
+    const active = [queue, ...sharers.map(([name]) => name)]
+      .map((name) => this.#getAccount(name, null).active.size)
+      .reduce((sum, size) => sum + size);
+    const limits = getLimits(this.#settings.get(queue), null);
+    this.#charge(subject, limits, active, this.#getAccount(queue, null).starts);
+  }
+
+  #charge(
+    subject: string,
+    { concurrency, rateLimit }: ReturnType<typeof getLimits>,
+    active: number,
+    starts: number[],
+  ): void {
+    if (active > (concurrency ?? active))
+      fail('limits', `${subject} as one of ${active}; the concurrency is ${concurrency}`);
+    if (active === concurrency) this.stats.atConcurrency++;
 
     if (rateLimit == null) return;
     const { max, per, burst } = rateLimit;
@@ -95,6 +121,11 @@ export class QueueChecker {
       if (before !== after) account.starts = [];
     }
     this.#settings.set(queue, settings);
+
+    for (const [name, { limitedBy }] of this.#settings) {
+      if (limitedBy != null && this.#settings.get(limitedBy)?.limitedBy != null)
+        fail('limits', `${name} is limited by ${limitedBy}, which names a queue itself`);
+    }
   }
 
   #getAccount(queue: string, group: string | null): Account {

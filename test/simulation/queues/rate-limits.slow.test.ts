@@ -11,7 +11,7 @@ const TASKS = 24;
 
 /** Returns the start times of a backlog on one worker. `disturb` runs after the third start. */
 function runBacklog(
-  settings: QueueOptions,
+  queues: Record<string, QueueOptions>,
   disturb?: (scenario: Scenario) => unknown,
 ): Promise<number[]> {
   const scenario = new Scenario('rate limits', 1, { managers: 3, workers: 1 });
@@ -20,11 +20,18 @@ function runBacklog(
   return scenario.run(async () => {
     await scenario.until('the node', () => scenario.leader?.replica?.state.nodes.size === 1);
     const handlers = scenario.leader?.server.handlers;
-    await handlers?.upsertQueue({ params: { id: 'work' }, query: {}, body: settings }, CONTEXT);
+    for (const [id, body] of Object.entries(queues))
+      await handlers?.upsertQueue({ params: { id }, query: {}, body }, CONTEXT);
+    const names = Object.keys(queues);
 
     const run = { type: 'handler', name: 'work', input: { ms: 0, fate: 'ok' } } as const;
     for (let n = 0; n < TASKS; n += 4) {
-      const body = Array.from({ length: 4 }, () => ({ run, group: 'g', maxAttempts: 1 }));
+      const body = Array.from({ length: 4 }, (_, index) => ({
+        run,
+        queue: names[index % names.length] as string,
+        group: 'g',
+        maxAttempts: 1,
+      }));
       await handlers?.submitTasks({ params: {}, query: {}, body }, CONTEXT);
     }
 
@@ -37,8 +44,13 @@ function runBacklog(
 
 /** The settings for one start in `per` milliseconds. */
 const SCOPES = {
-  queue: (per: number): QueueOptions => ({ rateLimit: { max: 1, per } }),
-  group: (per: number): QueueOptions => ({ perGroup: { rateLimit: { max: 1, per } } }),
+  queue: (per: number) => ({ work: { rateLimit: { max: 1, per } } }),
+  group: (per: number) => ({ work: { perGroup: { rateLimit: { max: 1, per } } } }),
+  shared: (per: number) => ({
+    ses: { rateLimit: { max: 1, per } },
+    receipts: { limitedBy: 'ses' },
+    campaigns: { limitedBy: 'ses' },
+  }),
 };
 const DISTURBANCES = {
   'a failover': ({ world, leader }: Scenario) => world.crashManager(leader as SimManager),

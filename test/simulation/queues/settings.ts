@@ -23,3 +23,11 @@ export function drawQueueSettings(random: SimRandom, haste = 1) {
 }
 
 export const LIMITED_QUEUES = ['mail', 'video'];
+/** A queue without tasks, which exists only to share its limits. */
+export const SHARED_QUEUE = 'provider';
+
+/** Usually another queue to name in `limitedBy`. Some draws would make a chain or a circle. */
+export function drawLimiter(random: SimRandom, queue: string): string | null {
+  const others = [...LIMITED_QUEUES, SHARED_QUEUE].filter((name) => name !== queue);
+  return random.chance(queue === SHARED_QUEUE ? 0.2 : 0.8) ? random.pick(others) : null;
+}

@@ -36,6 +36,7 @@ export function checkNamedQueues(state: ClusterState): void {
   let bytes = 0;
   for (const queue of [...byName.values(), ...internal.values()]) {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
+    checkSharing(state, queue);
     if (queue.kind === 'job') checkReasons(state, queue, tasks.get(queue.name) as Task[]);
     bytes += QUEUE_BYTES;
     for (const { items } of queue.halts.values())
@@ -85,6 +86,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   invariant(
     tasks.length + pausedGroups.length > 0 ||
       queue.settings !== QUEUE_SETTINGS ||
+      queue.sharing !== null ||
       queue.heldUntil > state.nowMs,
     'an unused queue is dropped',
     queue.name,
@@ -116,6 +118,25 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   same('every task with a group is in its list', grouped, 0);
   same('classes count the tasks that groups hold', held, 0);
   same('classes index only the lanes of groups', open, 0);
+}
+
+function checkSharing({ queues }: ClusterState, queue: QueueEntry): void {
+  const { name, settings, limiter, sharing } = queue;
+  const named = settings.limitedBy === null ? null : queues.byName.get(settings.limitedBy);
+  invariant(limiter === named, 'a queue is linked to the queue that it names', name);
+  invariant(limiter === null || sharing === null, 'shared limits form no chain', name);
+  invariant(
+    limiter === null || limiter.sharing?.sharers.has(queue) === true,
+    'a limiter knows its sharers',
+    name,
+  );
+  if (sharing === null) return;
+
+  const sharers = [...queues.byName.values()].filter((other) => other.settings.limitedBy === name);
+  invariant(sharers.length > 0, 'only a queue with sharers counts them', name);
+  same('a limiter has only its sharers', sharing.sharers.size, sharers.length);
+  const active = sharers.reduce((sum, { counts }) => sum + counts.assigned + counts.running, 0);
+  same('a limiter counts the attempts of its sharers', sharing.active, active);
 }
 
 function checkRetrying(

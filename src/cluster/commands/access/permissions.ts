@@ -14,6 +14,8 @@ import type { TaskSpec } from '../../../model/task.js';
 import { checkApplication } from '../../queries/deployments/applications.js';
 import { findTask } from '../../queries/views.js';
 import type { Reader } from '../../queries/workflows/workflows.js';
+import { getQueueSettings } from '../../state/queues/table.js';
+import { resolveSettings } from '../queues/settings.js';
 
 /** A task that does not exist passes, so that the command itself can report that. */
 export function checkTask(
@@ -103,6 +105,27 @@ export function checkQueue(
 ): Rejection | null {
   if (kind !== 'queue') return checkCluster(reader, command);
   return inScope(toScope(command.scope), id) ? null : outOfScope(`queue ${id}`);
+}
+
+/** Joining or leaving a shared limit needs the queue that has the limit in the scope too. */
+export function checkQueueChange(
+  reader: Reader,
+  command: CommandOf<'upsertQueue' | 'resetQueue'>,
+  subject: Subject,
+): Rejection | null {
+  const denial = checkQueue(reader, command, subject);
+  if (denial !== null) return denial;
+
+  const { state } = reader;
+  const before = getQueueSettings(state.queues, command.name).limitedBy;
+  const after = command.type === 'resetQueue' ? null : resolveSettings(state, command).limitedBy;
+  if (before === after) return null;
+
+  const isForeign = (name: string | null) =>
+    name !== null && !inScope(toScope(command.scope), name);
+  if (isForeign(before))
+    return outOfScope(`queue ${before}, whose limit ${command.name} would leave (limitedBy)`);
+  return isForeign(after) ? outOfScope(`queue ${after} (limitedBy)`) : null;
 }
 
 /** A limited token obtains certificates only for workers. */

@@ -7,10 +7,11 @@
 import type { ManifestPart, Outcome, Rejection } from '../../../model/command.js';
 import { getVolumeOwners } from '../../queries/deployments/applications.js';
 import type { CheckContext } from '../../state/usage.js';
-import { checkQueueSettings } from '../queues/settings.js';
+import { checkQueueSettings, resolveSettings } from '../queues/settings.js';
+import type { PlannedLimiters } from '../queues/shared-limits.js';
 import { checkScheduleUpsert } from '../schedules/schedules.js';
 import { checkService } from '../services/services.js';
-import { isAlreadyStored, type Manifest } from './manifest-parts.js';
+import { isAlreadyStored, listParts, type Manifest } from './manifest-parts.js';
 import { checkOwners, checkSameFile } from './owners.js';
 
 /** `checkPermission` of table.ts. It is passed in, because importing it would create a cycle. */
@@ -27,11 +28,17 @@ export function createPartCheck(
 ): (part: ManifestPart) => Rejection | null {
   const context = { ...reader, planned: { bytes: 0, queues: 0, services: 0 } };
   const volumeOwners = getVolumeOwners(reader.state);
+  const limiters = new Map(
+    listParts(manifest, 'upsertQueue').map((part) => [
+      part.name,
+      resolveSettings(reader.state, part).limitedBy,
+    ]),
+  );
 
   return (part) =>
     checkPermission(context, part) ??
     checkOwners(context.state, manifest, part, volumeOwners) ??
-    (checkDefinition(context, manifest, part) as Rejection | null);
+    (checkDefinition(context, manifest, part, limiters) as Rejection | null);
 }
 
 /** Returns why a new or changed definition cannot be stored, or null. */
@@ -39,12 +46,13 @@ function checkDefinition(
   context: CheckContext,
   manifest: Manifest,
   part: ManifestPart,
+  limiters: PlannedLimiters,
 ): Outcome | null {
   if (isAlreadyStored(context, part)) return null;
 
   switch (part.type) {
     case 'upsertQueue':
-      return checkQueueSettings(context, part);
+      return checkQueueSettings(context, part, limiters);
     case 'upsertService':
       return checkSameFile(context.state, manifest, part) ?? checkService(context, part);
     case 'upsertSchedule':

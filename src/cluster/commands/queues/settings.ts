@@ -21,6 +21,7 @@ import {
   checkQueueCount,
   getOrCreateQueue,
   getQueueSettings,
+  linkLimiter,
   markQueue,
 } from '../../state/queues/table.js';
 import { dequeue, enqueue } from '../../state/queues/waiting-tasks.js';
@@ -28,6 +29,7 @@ import { groupLimitsBytes, QUEUE_BYTES } from '../../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { type CheckContext, checkSpace } from '../../state/usage.js';
 import { isHeld } from '../../state/workflows/graph-node.js';
+import { checkLimiter, type PlannedLimiters } from './shared-limits.js';
 
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 
@@ -49,7 +51,11 @@ export function resolveSettings({ queues }: ClusterState, command: Upsert): Queu
  * Returns why the command would be rejected, or null. The commands of one file are checked before
  * any is stored, so each check adds what it needs to `context.planned`.
  */
-export function checkQueueSettings(context: CheckContext, command: Upsert): Outcome | null {
+export function checkQueueSettings(
+  context: CheckContext,
+  command: Upsert,
+  limiters?: PlannedLimiters,
+): Outcome | null {
   const { state, planned = { bytes: 0, queues: 0 } } = context;
   const { queues } = state;
   const { name } = command;
@@ -58,6 +64,8 @@ export function checkQueueSettings(context: CheckContext, command: Upsert): Outc
   if (Object.keys(next.groupLimits).length > MAX_GROUP_LIMITS)
     return { code: 'tooManyGroupLimits', queue: name };
   if (next.haltOnFailure && !next.ordered) return { code: 'haltNeedsOrder', queue: name };
+  const invalidLimiter = checkLimiter(state, name, next.limitedBy, limiters);
+  if (invalidLimiter !== null) return invalidLimiter;
 
   const bytes =
     (queues.byName.has(name) ? 0 : QUEUE_BYTES) +
@@ -152,6 +160,7 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   // A bucket records the recent starts, which must count towards the new rate limit too.
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs);
+  linkLimiter(queues, queue);
   markQueue(queues, queue);
 
   // Only an ordered group can halt at a failed task.

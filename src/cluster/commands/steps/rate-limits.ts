@@ -16,11 +16,10 @@
  * waits). A batch ends waits before it assigns tasks, so retries go before new tasks.
  */
 
-import { rateOpensAt } from '../../../model/queues/rate-limit.js';
 import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.js';
 import type { OpenWait } from '../../../model/steps/stored-history.js';
 import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.js';
-import { chargeRateLimits } from '../../state/queues/table.js';
+import { chargeRateLimits, queueOpensAt } from '../../state/queues/table.js';
 import type { ClusterState, TaskEntry } from '../../state/state.js';
 
 /**
@@ -29,16 +28,20 @@ import type { ClusterState, TaskEntry } from '../../state/state.js';
 const RECHECK_MS = 1000;
 
 /**
- * The limit that delays the task's next start: that of its queue or of its group, whichever opens
- * later. Returns null if both allow a start now. `id` names the limit's line, and `isLong` says
- * that the wait is too long for the task to keep its slot. A task without a group has no `lane`.
+ * The limit that delays the task's next start: that of its queue, its queue's limiter or its group,
+ * whichever opens last. Returns null if all allow a start now. `id` names the limit's line, and
+ * `isLong` says that the wait is too long for the task to keep its slot. A task without a group has
+ * no `lane`.
  */
 export function findClosedLimit({ nowMs }: ClusterState, { schedulingClass, lane }: TaskEntry) {
-  const { name, heldUntil, bucket, settings } = schedulingClass.queueEntry;
-  const queueOpensAt = Math.max(heldUntil, rateOpensAt(bucket, settings.rateLimit));
-  const opensAt = Math.max(queueOpensAt, lane === null ? 0 : groupOpensAt(lane.group));
+  const own = schedulingClass.queueEntry;
+  const { limiter } = own;
+  const queue = limiter !== null && queueOpensAt(limiter) > queueOpensAt(own) ? limiter : own;
+  const opensAt = Math.max(queueOpensAt(queue), lane === null ? 0 : groupOpensAt(lane.group));
   if (opensAt <= nowMs) return null;
-  const id = lane !== null && opensAt > queueOpensAt ? toGroupId(name, lane.group.name) : name;
+
+  const isOfGroup = lane !== null && opensAt > queueOpensAt(queue);
+  const id = isOfGroup ? toGroupId(own.name, lane.group.name) : queue.name;
   return { id, opensAt, isLong: opensAt > nowMs + MAX_WAIT_IN_SLOT_MS };
 }
 

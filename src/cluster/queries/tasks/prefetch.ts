@@ -64,6 +64,7 @@ function isLimited({ queues }: ClusterState, task: TaskSpec): boolean {
   const group = getGroupLimits(settings, task.own.group);
   return (
     settings.ordered ||
+    settings.limitedBy !== null ||
     settings.concurrency !== null ||
     settings.rateLimit !== null ||
     group.concurrency !== null ||

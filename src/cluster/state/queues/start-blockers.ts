@@ -1,6 +1,6 @@
 /*
  * Finds out what keeps a pending task from starting, apart from the lack of a node: another task, a
- * delay, a pause, or a limit of the task's queue or group.
+ * delay, a pause, or a limit of the task's queue, of that queue's limiter, or of the task's group.
  */
 
 import type { TaskId } from '../../../model/ids.js';
@@ -12,6 +12,7 @@ import type { QueueEntry, TaskEntry } from '../entries.js';
 import type { ClusterState } from '../state.js';
 import { findGroupLimit, findHalt, groupOpensAt, isInPausedGroup } from './groups.js';
 import { isPaused } from './paused.js';
+import { countActive } from './shared-limits.js';
 import { delayReason, dueAt } from './waiting-tasks.js';
 
 /** Why a pending task may not start on any node. */
@@ -21,6 +22,8 @@ export interface StartBlocker {
    * With reason `limit`: the setting that binds, or the hold of a handler on the queue or group.
    */
   readonly limit: 'postponed' | 'concurrency' | 'rateLimit' | ReturnType<typeof findGroupLimit>;
+  /** The queue whose pause, hold or limit blocks all its tasks and its sharers' tasks, or null. */
+  readonly queue: QueueEntry | null;
   /** When the blocker ends by itself, or null if time alone does not end it. */
   readonly until: ClusterTime | null;
   /** The task that must finish first, or null. */
@@ -31,13 +34,20 @@ const blockedBy = (
   reason: StartBlocker['reason'],
   limit: StartBlocker['limit'] = null,
   until: StartBlocker['until'] = null,
-): StartBlocker => ({ reason, limit, until, ahead: null });
+): StartBlocker => ({ reason, limit, queue: null, until, ahead: null });
+
+const blockedByQueue = (
+  queue: QueueEntry,
+  reason: StartBlocker['reason'],
+  limit: StartBlocker['limit'] = null,
+  until: StartBlocker['until'] = null,
+): StartBlocker => ({ reason, limit, queue, until, ahead: null });
 
 const blockedByTask = (
   ahead: TaskId,
   reason: StartBlocker['reason'],
   limit: StartBlocker['limit'] = null,
-): StartBlocker => ({ reason, limit, until: null, ahead });
+): StartBlocker => ({ reason, limit, queue: null, until: null, ahead });
 
 /**
  * The one check before every start. Returns null if the pending task only needs a node. It reads
@@ -77,27 +87,55 @@ export function findStartBlocker(
 /** What blocks all due tasks of the queue, or null. */
 export function findQueueBlocker(
   { paused }: ClusterState,
-  { name, settings, heldUntil, active, bucket }: QueueEntry,
+  queue: QueueEntry,
   nowMs: ClusterTime,
 ): StartBlocker | null {
-  if (isPaused(paused, name)) return blockedBy('paused');
-  if (heldUntil > nowMs) return blockedBy('limit', 'postponed', heldUntil);
-  if (settings.concurrency !== null && active >= settings.concurrency)
-    return blockedBy('limit', 'concurrency');
-  const opensAt = rateOpensAt(bucket, settings.rateLimit);
-  return opensAt > nowMs ? blockedBy('limit', 'rateLimit', opensAt) : null;
+  if (isPaused(paused, queue.name)) return blockedByQueue(queue, 'paused');
+  const { limiter } = queue;
+  if (limiter === null) return findHold(queue, nowMs) ?? findReachedLimit(queue, nowMs);
+
+  if (paused.has(limiter.name)) return blockedByQueue(limiter, 'paused');
+  return (
+    findHold(queue, nowMs) ??
+    findHold(limiter, nowMs) ??
+    findReachedLimit(queue, nowMs) ??
+    findReachedLimit(limiter, nowMs)
+  );
+}
+
+const findHold = (queue: QueueEntry, nowMs: ClusterTime): StartBlocker | null =>
+  queue.heldUntil > nowMs ? blockedByQueue(queue, 'limit', 'postponed', queue.heldUntil) : null;
+
+function findReachedLimit(queue: QueueEntry, nowMs: ClusterTime): StartBlocker | null {
+  const { concurrency, rateLimit } = queue.settings;
+  if (concurrency !== null && countActive(queue) >= concurrency)
+    return blockedByQueue(queue, 'limit', 'concurrency');
+  const opensAt = rateOpensAt(queue.bucket, rateLimit);
+  return opensAt > nowMs ? blockedByQueue(queue, 'limit', 'rateLimit', opensAt) : null;
+}
+
+export interface SpentQuota {
+  /** The queue whose quota is spent, or null for the quota of the task's group. */
+  readonly queue: QueueEntry | null;
+  readonly until: ClusterTime;
+}
+
+/** Of the quotas of a queue and its limiter, the one that is spent for longest, or null. */
+export function findSpentQueueQuota(queue: QueueEntry, nowMs: ClusterTime): SpentQuota | null {
+  const until = quotaSpentUntil(queue.bucket, queue.settings.rateLimit, nowMs);
+  const shared = queue.limiter && findSpentQueueQuota(queue.limiter, nowMs);
+  return until !== null && until >= (shared?.until ?? 0) ? { queue, until } : shared;
 }
 
 /** The spent quota that holds a pending task back for longest, or null. */
 export function findSpentQuota(
-  { schedulingClass, lane }: TaskEntry,
+  { schedulingClass: { queueEntry }, lane }: TaskEntry,
   nowMs: ClusterTime,
-): { readonly of: 'queue' | 'group'; readonly until: ClusterTime } | null {
-  const { settings, bucket } = schedulingClass.queueEntry;
-  const ofQueue = quotaSpentUntil(bucket, settings.rateLimit, nowMs);
-  const ofGroup =
-    lane &&
-    quotaSpentUntil(lane.group.bucket, getGroupLimits(settings, lane.group.name).rateLimit, nowMs);
-  if (ofGroup !== null && ofGroup > (ofQueue ?? 0)) return { of: 'group', until: ofGroup };
-  return ofQueue === null ? null : { of: 'queue', until: ofQueue };
+): SpentQuota | null {
+  const ofQueue = findSpentQueueQuota(queueEntry, nowMs);
+  if (lane === null) return ofQueue;
+
+  const { rateLimit } = getGroupLimits(queueEntry.settings, lane.group.name);
+  const until = quotaSpentUntil(lane.group.bucket, rateLimit, nowMs);
+  return until !== null && until > (ofQueue?.until ?? 0) ? { queue: null, until } : ofQueue;
 }

@@ -36,6 +36,7 @@ import {
   takeTurn,
   touchGroup,
 } from './groups.js';
+import { findSharedLimit, setLimiter } from './shared-limits.js';
 import { WaitTimes } from './wait-times.js';
 
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
@@ -61,6 +62,8 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       name,
       kind,
       settings: QUEUE_SETTINGS,
+      limiter: null,
+      sharing: null,
       heldUntil: 0,
       bucket: null,
       active: 0,
@@ -92,6 +95,12 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
     queues.bytes += QUEUE_BYTES;
   }
   return queue;
+}
+
+/** Called after the queue's settings have been changed or loaded. */
+export function linkLimiter(queues: Queues, queue: QueueEntry): void {
+  const { limitedBy } = queue.settings;
+  setLimiter(queues, queue, limitedBy === null ? null : getOrCreateQueue(queues, limitedBy));
 }
 
 /** Returns null if the queue exists or may be created. */
@@ -178,12 +187,15 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
   const queue = schedulingClass.queueEntry;
   queue.active += sign;
   queue.slots += sign * fairSlots(schedulingClass.options.resources);
+  const { limiter } = queue;
+  if (limiter?.sharing) limiter.sharing.active += sign;
 
   if (sign === 1) {
     takeTurn(queues, task);
   } else {
     if (queue.classes.size === 0) queues.touched.add(queue);
     queues.observer?.queueOpened(queue.name);
+    if (limiter !== null) queues.observer?.queueOpened(limiter.name);
   }
 
   if (lane === null) return;
@@ -194,15 +206,13 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
 /** Charges a new attempt to the rate limits. Nothing refunds it. */
 export function chargeRateLimits(
   state: { readonly queues: Queues; readonly nowMs: ClusterTime },
-  { schedulingClass, lane }: TaskEntry,
+  { schedulingClass, lane, options }: TaskEntry,
 ): void {
   const { queues, nowMs } = state;
   const queue = schedulingClass.queueEntry;
-  const { rateLimit } = queue.settings;
-  if (rateLimit !== null) {
-    queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs);
-    markQueue(queues, queue);
-  }
+  chargeQueue(queues, queue, nowMs);
+  if (queue.limiter !== null) chargeQueue(queues, queue.limiter, nowMs);
+  findSharedLimit(queue)?.sharing?.shares.recordStart(queue, options.priority);
 
   if (lane === null) return;
   const { group } = lane;
@@ -212,6 +222,17 @@ export function chargeRateLimits(
     setGroupBucket(queues, group, bucket);
   }
 }
+
+function chargeQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): void {
+  const { rateLimit } = queue.settings;
+  if (rateLimit === null) return;
+  queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs);
+  markQueue(queues, queue);
+}
+
+/** When the queue's own hold and rate limit allow a start. */
+export const queueOpensAt = ({ heldUntil, bucket, settings }: QueueEntry): ClusterTime =>
+  Math.max(heldUntil, rateOpensAt(bucket, settings.rateLimit));
 
 /** When the next rate limit opens or the next hold ends; Infinity if none is closed. */
 export const nextLimitOpensAt = ({ throttled, throttledGroups }: Queues): ClusterTime =>
@@ -271,7 +292,7 @@ export function indexQueues(queues: Queues, nowMs: ClusterTime): void {
 
 /** Returns whether a hold or the rate limit closes the queue. */
 function updateThrottle({ throttled }: Queues, queue: QueueEntry, nowMs: ClusterTime): boolean {
-  queue.wakeAt = Math.max(queue.heldUntil, rateOpensAt(queue.bucket, queue.settings.rateLimit));
+  queue.wakeAt = queueOpensAt(queue);
   if (queue.wakeAt > nowMs) throttled.upsert(queue, queue.heapIndex);
   else throttled.delete(queue.heapIndex);
   return queue.wakeAt > nowMs;
@@ -282,7 +303,7 @@ const isDue = <Timer extends { readonly wakeAt: ClusterTime }>(
   nowMs: ClusterTime,
 ): timer is Timer => timer !== undefined && timer.wakeAt <= nowMs;
 
-/** Returns whether the queue is open and has due tasks. */
+/** Returns whether the queue is open, and it or its sharers may have due tasks. */
 function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boolean {
   if (queue.heldUntil !== 0 && queue.heldUntil <= nowMs) {
     queue.heldUntil = 0;
@@ -292,6 +313,8 @@ function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boo
   if (isThrottled) return false;
 
   queues.observer?.queueOpened(queue.name);
+  if (queue.sharing !== null) return true;
+
   const hasOwnSettings = queue.settings !== QUEUE_SETTINGS;
   const isEmpty = queue.classes.size + queue.groups.size + queue.halts.size + queue.active === 0;
   if (isEmpty && !hasOwnSettings) {

@@ -11,7 +11,7 @@ import {
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
 } from '../../../model/steps/history.js';
-import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
+import { type ErrorCode, fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import {
   channelNotFound,
@@ -39,6 +39,9 @@ interface Reason {
   readonly code: ErrorCode;
   readonly message: string;
   readonly retryAfterMs?: number | null;
+  /** The field that is at fault, and what is wrong with that field. */
+  readonly path?: QuorateError['path'];
+  readonly reason?: string;
 }
 
 export const STATE_FULL_RETRY_MS = 5000;
@@ -139,6 +142,15 @@ const REJECTIONS: {
     code: 'invalidRequest',
     message: `haltOnFailure: only ordered groups can halt, and queue ${queue} would not be ordered. Nothing was changed: set both ordered and haltOnFailure, or neither`,
   }),
+  invalidLimiter: ({ queue, limitedBy, problem }) => {
+    const reasons = {
+      self: `queue ${queue} cannot name itself. Nothing was changed: name another queue, or leave limitedBy out`,
+      unknown: `queue ${limitedBy} has no settings, so it has no limit to share. Nothing was changed: correct the name, or first give ${limitedBy} a concurrency or a rateLimit`,
+      limiterIsSharer: `queue ${limitedBy} has a limitedBy itself, and limits cannot form a chain or a circle. Nothing was changed: name the queue that has the limit`,
+      hasSharers: `other queues are limited by ${queue}, and limits cannot form a chain or a circle. Nothing was changed: first change the limitedBy of those queues`,
+    };
+    return fieldError(['limitedBy'], reasons[problem]);
+  },
   orderConflict: ({ code, queue, waiting }) => ({
     code,
     message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks wait for other tasks, and could block their groups for ever. Nothing was changed: wait until the waiting tasks have started, or cancel them`,
@@ -239,8 +251,9 @@ export const describeRejection = (rejection: Rejection, proposal: Proposal): Rea
 
 /** Turns a rejection into an error. The rejection is the `cause`, so a handler can add details. */
 export function toError(rejection: Rejection, proposal: Proposal): QuorateError {
-  const { code, message, retryAfterMs } = describeRejection(rejection, proposal);
-  return new QuorateError(code, message, retryAfterMs, { cause: rejection });
+  const { code, message, retryAfterMs, path, reason } = describeRejection(rejection, proposal);
+  const field = path != null && { path, reason };
+  return new QuorateError(code, message, retryAfterMs, { cause: rejection, ...field });
 }
 
 /** Names what a command acts on, such as `task a`. */

@@ -181,13 +181,20 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   const name = queueOf(spec);
   const settings = getQueueSettings(state.queues, name);
   const groupLimit = getGroupLimits(settings, spec.own.group).rateLimit;
-  if (settings.rateLimit === null && groupLimit === null) return assignment;
+  const { limitedBy } = settings;
+  const sharedLimit =
+    limitedBy === null ? null : getQueueSettings(state.queues, limitedBy).rateLimit;
+  if ((settings.rateLimit ?? sharedLimit ?? groupLimit) === null) return assignment;
 
   // The cluster counts the starts of a quota, such as 1,000 a day, so the worker only paces them.
   const rateLimits = [
     settings.rateLimit && {
       key: name,
       ...toTokenBucket(paceOf(settings.rateLimit)),
+    },
+    sharedLimit && {
+      key: limitedBy ?? name,
+      ...toTokenBucket(paceOf(sharedLimit)),
     },
     groupLimit && {
       key: `${name}/${spec.own.group}`,

@@ -246,6 +246,9 @@ for (const flag of listFlags(QUEUE_ROWS))
 
     // Only an ordered queue can halt.
     if (flag.key === 'haltOnFailure') await update({ ordered: true });
+    // Only a queue with settings can share its limit.
+    if (flag.key === 'limitedBy')
+      await call(sim.leader, 'updateQueue', { params: { id: input }, body: { concurrency: 1 } });
     t.same(await update(nest(flag.path, input)), shown, 'from a request');
     t.same(await update(fromFlags([flag.name, 'none'])), flag.row.default, 'none removes it');
     t.same(await update(fromFlags(args)), shown, 'from its flag');

@@ -1123,6 +1123,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'tooManyQueues'
       | 'tooManyGroupLimits'
       | 'haltNeedsOrder'
+      | 'invalidLimiter'
       | 'taskNotFinished'
       | 'taskNotPending'
       | 'outOfScope'

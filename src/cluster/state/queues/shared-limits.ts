@@ -1,0 +1,62 @@
+/*
+ * Queues can share a limit. Suppose that `receipts` and `campaigns` both have `limitedBy: ses`. We
+ * then call `ses` their *limiter*, and those two queues its *sharers*.
+ *
+ * - A start in a sharer must be allowed by both queues, and is charged to both queues.
+ * - The limiter is an ordinary queue, so its own tasks count towards the limit too.
+ * - A limiter has no limiter itself (commands/queues/shared-limits.ts).
+ * - Only the setting is stored. The links and counts follow from the settings and the tasks.
+ */
+
+import { invariant } from '../../../model/util/invariant.js';
+import type { QueueEntry, Queues } from '../entries.js';
+import { isPaused } from './paused.js';
+import { StartShares } from './start-shares.js';
+
+/** The queue whose limit this queue shares with others, which may be the queue itself, or null. */
+export const findSharedLimit = (queue: QueueEntry): QueueEntry | null =>
+  queue.limiter ?? (queue.sharing === null ? null : queue);
+
+/** Whether the starts of these two queues count towards the same limit. */
+export function haveSameLimit({ byName }: Queues, a: string, b: string): boolean {
+  const limitOf = (name: string): string => byName.get(name)?.limiter?.name ?? name;
+  return a === b || limitOf(a) === limitOf(b);
+}
+
+/** The attempts that count towards the queue's concurrency, including those of its sharers. */
+export const countActive = ({ active, sharing }: QueueEntry): number =>
+  active + (sharing?.active ?? 0);
+
+/** Whether the queue, its limiter or the whole cluster is paused. */
+export function isQueuePaused(
+  { paused, queues }: { readonly paused: ReadonlyMap<string, number>; readonly queues: Queues },
+  name: string,
+): boolean {
+  if (paused.size === 0) return false;
+  const limiter = queues.byName.get(name)?.limiter;
+  return isPaused(paused, name) || (limiter != null && paused.has(limiter.name));
+}
+
+/** Makes the queue a sharer of `limiter`, or of no queue. Its running attempts move with it. */
+export function setLimiter(queues: Queues, queue: QueueEntry, limiter: QueueEntry | null): void {
+  if (queue.limiter === limiter) return;
+  if (queue.limiter !== null) leave(queues, queue, queue.limiter);
+
+  queue.limiter = limiter;
+  if (limiter === null) return;
+  limiter.sharing ??= { sharers: new Set(), active: 0, shares: new StartShares() };
+  limiter.sharing.sharers.add(queue);
+  limiter.sharing.active += queue.active;
+}
+
+function leave(queues: Queues, queue: QueueEntry, limiter: QueueEntry): void {
+  const { sharing } = limiter;
+  invariant(sharing !== null, 'a limiter knows its sharers', limiter.name);
+
+  sharing.sharers.delete(queue);
+  sharing.active -= queue.active;
+  sharing.shares.forget(queue);
+  if (sharing.sharers.size === 0) limiter.sharing = null;
+  // The limit may have opened for the remaining queues, or the limiter may be unused now.
+  queues.touched.add(limiter);
+}

@@ -110,12 +110,14 @@ type CommandBody =
   | { readonly type: 'resumeGroup'; readonly queue: string; readonly group: string }
   /**
    * With `merge`, the patch is applied to the queue's current settings, and otherwise to defaults.
+   * With `keepsUpdates`, it is applied to what updates have set (queues/updated-settings.ts).
    */
   | {
       readonly type: 'upsertQueue';
       readonly name: string;
       readonly settings: QueuePatch;
       readonly merge: boolean;
+      readonly keepsUpdates?: true;
     }
   | { readonly type: 'resetQueue'; readonly name: string }
   | (Readonly<NodeSpec> & {

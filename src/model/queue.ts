@@ -143,6 +143,8 @@ export interface QueueRecord {
   readonly name: string;
   /** null if the queue has no settings of its own. */
   readonly settings: QueueSettings | null;
+  /** The settings that an update has set last (queues/updated-settings.ts). Missing if none. */
+  readonly updates?: QueuePatch;
   /** No task starts before this time, because a handler has postponed the queue. Otherwise 0. */
   readonly heldUntil: ClusterTime;
   readonly bucket: RateBucket | null;

@@ -105,6 +105,10 @@ export const RULES = {
   rollbacksAfterFailFast: 10,
   /** The header of a history has a `rulesVersion` (steps/task-rules.ts). */
   taskRules: 11,
+  /** A token can have the grant `controlsQueues`. */
+  queueControlGrants: 11,
+  /** A queue's record has the `updates` of its settings, and a file can keep them (`keepsUpdates`). */
+  keptQueueUpdates: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

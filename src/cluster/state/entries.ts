@@ -14,6 +14,7 @@ import { NODE_SPEC, type Node, type NodeState } from '../../model/node.js';
 import type {
   GroupRecord,
   Halt,
+  QueuePatch,
   QueueRecord,
   QueueSettings,
   RateBucket,
@@ -250,6 +251,8 @@ export interface QueueEntry extends LimitedEntry {
   limiter: QueueEntry | null;
   /** null unless other queues name this queue in `limitedBy`. */
   sharing: Sharing | null;
+  /** The settings that an update has set last (model/queues/updated-settings.ts), or null. */
+  updates: QueuePatch | null;
   /** The slots of its active attempts. */
   slots: number;
   /** The value of `Queues.turn` when the queue last started a task. The lowest turn goes first. */

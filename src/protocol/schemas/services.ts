@@ -380,7 +380,14 @@ const ChangeSchema = Type.Object({
   notes: Type.Optional(
     Type.Array(
       Type.Object({
-        code: Type.Enum(['portPublic', 'schedulePaused', 'tagNotChecked', 'volumeNotBackedUp']),
+        code: Type.Enum([
+          'portPublic',
+          'schedulePaused',
+          'settingsKept',
+          'settingsTakenOver',
+          'tagNotChecked',
+          'volumeNotBackedUp',
+        ]),
         text: Type.String(),
       }),
       {

@@ -6,9 +6,10 @@
 import type { CommandOf, ManifestPart } from '../../../model/command.js';
 import { sameJson } from '../../codec/json.js';
 import { listServiceVolumes, listTaskVolumes } from '../../queries/deployments/applications.js';
-import { getQueueSettings } from '../../state/queues/table.js';
+import { isSame } from '../../queries/services/services.js';
+import { getQueueSettings, getQueueUpdates } from '../../state/queues/table.js';
 import type { CheckContext } from '../../state/usage.js';
-import { resolveSettings } from '../queues/settings.js';
+import { resolveSettings, resolveUpdates } from '../queues/settings.js';
 import { isScheduleStored } from '../schedules/schedules.js';
 import { isServiceStored } from '../services/services.js';
 
@@ -24,7 +25,10 @@ export function isAlreadyStored(context: CheckContext, part: ManifestPart): bool
   const { state } = context;
   switch (part.type) {
     case 'upsertQueue':
-      return sameJson(getQueueSettings(state.queues, part.name), resolveSettings(state, part));
+      return (
+        sameJson(getQueueSettings(state.queues, part.name), resolveSettings(state, part)) &&
+        isSame(getQueueUpdates(state.queues, part.name), resolveUpdates(state, part))
+      );
     case 'upsertService':
       return isServiceStored(state, part);
     case 'upsertSchedule':

@@ -7,11 +7,14 @@ import {
   getOwnLimits,
   NO_LIMITS,
   QUEUE_SETTINGS,
+  type QueuePatch,
   type QueueSettings,
   schedulingQueueOf,
 } from '../../../model/queue.js';
 import { convertBucket } from '../../../model/queues/rate-limit.js';
+import { addUpdates, omitUpdates } from '../../../model/queues/updated-settings.js';
 import { groupSeqOf, type Task } from '../../../model/task.js';
+import { hasRule } from '../../../model/versions.js';
 import { fromTemplate } from '../../../model/workflow.js';
 import { hasDefaults, sameFields } from '../../codec/fields.js';
 import type { QueueEntry } from '../../state/entries.js';
@@ -22,6 +25,7 @@ import {
   getOrCreateQueue,
   getQueueSettings,
   linkLimiter,
+  getQueueUpdates,
   markQueue,
 } from '../../state/queues/table.js';
 import { dequeue, enqueue } from '../../state/queues/waiting-tasks.js';
@@ -34,9 +38,24 @@ import { checkLimiter, type PlannedLimiters } from './shared-limits.js';
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 
 /** The settings that the queue has after the command. */
-export function resolveSettings({ queues }: ClusterState, command: Upsert): QueueSettings {
+export function resolveSettings(state: ClusterState, command: Upsert): QueueSettings {
   const { name, settings, merge } = command;
-  const current = merge ? getQueueSettings(queues, name) : QUEUE_SETTINGS;
+  if (merge) return changeSettings(getQueueSettings(state.queues, name), settings);
+
+  const kept = changeSettings(QUEUE_SETTINGS, resolveUpdates(state, command) ?? {});
+  return changeSettings(kept, settings);
+}
+
+/** The settings that count as set by an update after the command, or null for none. */
+export function resolveUpdates(state: ClusterState, command: Upsert): QueuePatch | null {
+  if (!hasRule(state, 'keptQueueUpdates')) return null;
+
+  const updates = getQueueUpdates(state.queues, command.name);
+  if (command.merge) return addUpdates(updates, command.settings);
+  return command.keepsUpdates ? omitUpdates(updates, command.settings) : null;
+}
+
+function changeSettings(current: QueueSettings, settings: QueuePatch): QueueSettings {
   if (!settings.groupLimits) return patch(QUEUE_SETTINGS, current, settings);
 
   // A group keeps the limits that the command omits, and loses its entry with its last limit.
@@ -94,7 +113,8 @@ export function upsertQueue(context: ApplyContext, command: Upsert): Outcome {
 
 /** Applies a command that has passed `checkQueueSettings`. */
 export function storeQueue(state: ClusterState, command: Upsert): void {
-  setSettings(state, getOrCreateQueue(state.queues, command.name), resolveSettings(state, command));
+  const queue = getOrCreateQueue(state.queues, command.name);
+  setSettings(state, queue, resolveSettings(state, command), resolveUpdates(state, command));
 }
 
 /**
@@ -129,7 +149,7 @@ function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): nu
 /** Removes the settings of a queue. Its tasks stay. */
 export function resetQueue({ state, index }: ApplyContext, name: string): Outcome {
   const queue = state.queues.byName.get(name);
-  if (queue !== undefined) setSettings(state, queue, QUEUE_SETTINGS);
+  if (queue !== undefined) setSettings(state, queue, QUEUE_SETTINGS, null);
   return { code: 'ok', revision: index };
 }
 
@@ -151,12 +171,18 @@ function patch<Table extends object>(defaults: Table, current: Table, changes: o
   return Object.fromEntries(result) as Table;
 }
 
-function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings): void {
+function setSettings(
+  state: ClusterState,
+  queue: QueueEntry,
+  next: QueueSettings,
+  updates: QueuePatch | null,
+): void {
   const { queues, nowMs } = state;
   const before = queue.settings;
   const { rateLimit, ordered } = before;
 
   queue.settings = next;
+  queue.updates = updates;
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   // A bucket records the recent starts, which must count towards the new rate limit too.
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs);

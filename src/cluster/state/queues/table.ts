@@ -16,6 +16,7 @@ import {
   getGroupLimits,
   MAX_QUEUES,
   QUEUE_SETTINGS,
+  type QueuePatch,
   type QueueRecord,
   type QueueSettings,
   schedulingQueueOf,
@@ -42,6 +43,9 @@ import { WaitTimes } from './wait-times.js';
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
   byName.get(name)?.settings ?? QUEUE_SETTINGS;
 
+export const getQueueUpdates = ({ byName }: Queues, name: string): QueuePatch | null =>
+  byName.get(name)?.updates ?? null;
+
 /** True for every job of an ordered queue. Jobs without a group form a group with an empty name. */
 export const isInOrderedGroup = (
   queues: Queues,
@@ -64,6 +68,7 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       settings: QUEUE_SETTINGS,
       limiter: null,
       sharing: null,
+      updates: null,
       heldUntil: 0,
       bucket: null,
       active: 0,
@@ -128,10 +133,12 @@ export function checkQueueSpace(
 export function toQueueRecord({
   name,
   settings,
+  updates,
   heldUntil,
   bucket,
 }: QueueEntry): QueueRecord | null {
-  if (settings !== QUEUE_SETTINGS) return { name, settings, heldUntil, bucket };
+  if (settings !== QUEUE_SETTINGS)
+    return { name, settings, heldUntil, bucket, ...(updates && { updates }) };
   return heldUntil === 0 ? null : { name, settings: null, heldUntil, bucket };
 }
 

@@ -71,7 +71,11 @@ t.test('a pause outlasts an empty group, a file, a reset and a resume of the que
   await cluster.advance('1m');
 
   await client.apply({ queues: { export: { concurrency: 5 } } });
-  t.same((await queues.get('export')).settings.groupLimits, {}, 'a limit follows the file');
+  t.match(
+    (await queues.get('export')).settings.groupLimits,
+    { acme: { concurrency: 1 } },
+    'a limit outlasts the file too',
+  );
   await queues.reset('export');
   await queues.pause('export');
   await queues.resume('export');

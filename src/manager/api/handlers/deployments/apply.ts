@@ -39,6 +39,7 @@ import {
   MANAGERS_VARIABLE,
 } from '../../../../model/services/managers-variable.js';
 import { withOptions } from '../../../../model/tasks/spec.js';
+import { hasRule } from '../../../../model/versions.js';
 import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
@@ -94,6 +95,7 @@ import { requireLeadership } from '../read-consistency.js';
 import { toError } from '../rejections.js';
 import { findRecordedCall } from '../repeated-calls.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules/spec.js';
+import { describeKept, listUpdateNotes, takesOverSettings } from './kept-settings.js';
 
 /** The size of a manifest is limited, because the whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;
@@ -234,6 +236,7 @@ function mustStore(
 ): boolean {
   // The file may differ from the schedules and removals that a deployment has yet to carry out.
   if (findPlan(state, application) !== null) return true;
+  if (changes.some(takesOverSettings)) return true;
 
   // A version whose rollout is on hold waits for the dependencies in the file that last applied the
   // version. So the file must be stored even if nothing else has changed.
@@ -413,7 +416,12 @@ function locateRejection(
   rejection: Rejection,
   caller: Caller | null,
 ): unknown {
-  const error = toError(rejection, { replica, command, caller });
+  let error = toError(rejection, { replica, command, caller });
+  // A kept setting can be the cause, although the user cannot see that setting in the file.
+  const mayBeCausedByKept = command.type === 'upsertQueue' && error.code === 'invalidRequest';
+  const kept = mayBeCausedByKept ? describeKept(replica.state, command) : null;
+  if (kept !== null) error = fieldError(error.path ?? [], `${error.reason}. Note that ${kept}`);
+
   const located =
     kind === 'schedule'
       ? locateInSchedule({ ...schedules?.[name], id }, error)
@@ -456,7 +464,13 @@ function planQueue(
 
   const { state } = replica;
   const settings = parseOptions(replica, QUEUE_CHANGES, options);
-  const command = { type: 'upsertQueue', name, settings, merge: false } as const;
+  const command: CommandOf<'upsertQueue'> = {
+    type: 'upsertQueue',
+    name,
+    settings,
+    merge: false,
+    ...(hasRule(state, 'keptQueueUpdates') && { keepsUpdates: true }),
+  };
 
   const before = getQueueSettings(state.queues, name);
   const fields = diff(before, resolveSettings(state, command), QUEUE_PATCH);
@@ -464,7 +478,11 @@ function planQueue(
   // Every queue exists implicitly, so a queue counts as new if it has had only default settings.
   const isNew = isChanged && isSame(before, QUEUE_SETTINGS);
   const action = chooseAction(isNew, isChanged);
-  return { change: { kind: 'queue', id: name, action, fields }, command };
+  const notes = listUpdateNotes(state, command);
+  return {
+    change: { kind: 'queue', id: name, action, fields, ...(notes.length > 0 && { notes }) },
+    command,
+  };
 }
 
 async function planSchedule(

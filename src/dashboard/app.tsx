@@ -67,6 +67,7 @@ export function App() {
     // If the caller is unknown, offer no actions. The role is null if the cluster needs no tokens.
     role: caller.response === null ? 'read' : caller.response.role,
     scope: caller.response?.queues,
+    controlsQueues: caller.response?.controlsQueues === true,
   };
   return (
     <Frame

@@ -6,10 +6,10 @@ import type { ViewProps } from './view-props.js';
  * `role` is null if the cluster needs no tokens, and everything is then allowed. `scope` has the
  * queues to which the token is limited, if any.
  */
-export type Caller = Pick<ViewProps, 'role' | 'scope'>;
+export type Caller = Pick<ViewProps, 'role' | 'scope'> & Pick<Rights, 'controlsQueues'>;
 
-export const toRights = ({ role, scope }: Caller): Rights | null =>
-  role === null ? null : { role, queues: scope };
+export const toRights = ({ role, scope, controlsQueues }: Caller): Rights | null =>
+  role === null ? null : { role, queues: scope, controlsQueues };
 
 /** Whether to show a button that calls this route. */
 export const can = (caller: Caller, route: RouteName): boolean => mayCall(toRights(caller), route);

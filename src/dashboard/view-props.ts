@@ -15,6 +15,8 @@ export interface ViewProps {
   readonly role: Role | null;
   /** The queues to which the token is limited (model/access/scope.ts), or undefined for all. */
   readonly scope: readonly string[] | undefined;
+  /** Whether the token has the grant to pause its queues and to update their limits. */
+  readonly controlsQueues: boolean;
 }
 
 /** For the page of one queue, task, workflow, service or node. */

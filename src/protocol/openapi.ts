@@ -191,7 +191,7 @@ const STAMP_REFERENCES = Object.keys(STAMP_PARAMETERS).map((name) => ({
 }));
 
 function toOperation(name: RouteName, components: Components) {
-  const { role, summary, internal }: Route = routes[name];
+  const { role, grant, summary, internal }: Route = routes[name];
   const { params, query, body, requiresBody }: Contract = contracts[name];
   const failure = { $ref: '#/components/responses/Problem' };
 
@@ -201,7 +201,7 @@ function toOperation(name: RouteName, components: Components) {
     summary,
     ...(internal && INTERNAL),
     ...(isPreviewRoute(name) && !internal && { ...PREVIEW, description: PREVIEW_NOTICE }),
-    security: toSecurity(role),
+    security: [...toSecurity(role), ...(grant ? [{ token: [grant] }] : [])],
     parameters: [
       ...toParameters(params, 'path', components),
       ...toParameters(query, 'query', components),

@@ -1,4 +1,4 @@
-import { allows, type Rights } from '../model/access/permissions.js';
+import type { Rights } from '../model/access/permissions.js';
 import { accessRoutes } from './routes/access.js';
 import { backupRoutes } from './routes/backups.js';
 import { channelRoutes } from './routes/channels.js';
@@ -6,7 +6,7 @@ import { clusterRoutes } from './routes/cluster.js';
 import { eventRoutes } from './routes/events.js';
 import { nodeRoutes } from './routes/nodes.js';
 import { queueRoutes } from './routes/queues.js';
-import type { Route } from './routes/route.js';
+import { hasRoleOrGrant, type Route } from './routes/route.js';
 import { scheduleRoutes } from './routes/schedules.js';
 import { secretRoutes } from './routes/secrets.js';
 import { serviceRoutes } from './routes/services.js';
@@ -69,8 +69,8 @@ export type JsonRoute = Exclude<RouteName, RouteWith<'stream'>>;
 export function mayCall(rights: Rights | null, name: RouteName): boolean {
   if (rights === null) return true;
   // `scoped` says how the route treats a token that is limited to some queues.
-  const { role, scoped }: Route = routes[name];
-  return allows(rights.role, role) && (rights.queues === undefined || scoped !== 'deny');
+  const route: Route = routes[name];
+  return hasRoleOrGrant(rights, route) && (rights.queues === undefined || route.scoped !== 'deny');
 }
 
 /** Whether the route belongs to the preview (docs/stability.md). */

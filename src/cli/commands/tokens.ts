@@ -28,6 +28,7 @@ interface CreateFlags extends ClusterFlags {
   readonly label?: string[];
   readonly queue?: string[];
   readonly host?: string[];
+  readonly controlQueues?: boolean;
   readonly ttl?: string;
   readonly systemCa?: boolean;
   readonly out?: string;
@@ -58,7 +59,9 @@ function formatTokens(tokens: readonly TokenView[]): string {
   return formatItems(tokens, [
     column('ID', ({ id }) => id),
     column('NAME', ({ name }) => name),
-    column('ROLE', ({ role }) => role),
+    column('ROLE', ({ role, controlsQueues }) =>
+      controlsQueues ? `${role}+control-queues` : role,
+    ),
     column('CREATED', ({ createdAt }) => `${formatDuration(nowMs - createdAt)} ago`),
     column('EXPIRES', formatExpiry),
     column('LABELS', ({ labels = {} }) => formatLabels(labels)),
@@ -95,10 +98,14 @@ const create = (): Command =>
       "with --queue: a host name that the token may use in the routes of services, or all names below a domain, like '*.billing.example'; may be repeated",
       collect,
     )
+    .option(
+      '--control-queues',
+      'the token may also pause and resume its queues and their groups, and update their limits. For the roles read, submit and execute',
+    )
     .addOption(systemCaOption())
     .addOption(outOption())
     .action(async (name: string, flags: CreateFlags) => {
-      const { role, ttl, label, queue, host } = flags;
+      const { role, ttl, label, queue, host, controlQueues } = flags;
       const ttlMs = ttl === undefined ? null : parseDurationFlag(ttl, '--ttl');
       const nodeLabels = label === undefined ? {} : { labels: parsePairs(label, '--label') };
 
@@ -113,6 +120,7 @@ const create = (): Command =>
           ...nodeLabels,
           ...(queue && { queues: queue }),
           ...(host && { hosts: host }),
+          ...(controlQueues && { controlsQueues: true }),
           secret,
         });
         return flags.systemCa ? { ...created, token: withSystemCa(created.token) } : created;
@@ -120,7 +128,7 @@ const create = (): Command =>
 
       // The command chooses the token's secret, and keeps it on disk until the outcome is known. If
       // the response is lost, repeating the same command therefore gets the same token.
-      const commandIdentity = [flags.managers, name, role, ttl, label, queue, host];
+      const commandIdentity = [flags.managers, name, role, ttl, label, queue, host, controlQueues];
       await withPendingSecret(commandIdentity, (secret) =>
         withClient(flags, (client) => deliverToken(flags, () => requestToken(client, secret))),
       );

@@ -86,7 +86,11 @@ export class QueuesApi {
     });
   }
 
-  /** Like `upsert`, but changes only the given settings. null restores a default. */
+  /**
+   * Like `upsert`, but changes only the given settings. null restores a default. `quorate apply`
+   * keeps these settings, unless its file names them. To change limits, a token with the grant
+   * `controlsQueues` is enough.
+   */
   async update(name: string, changes: QueueOptions): Promise<QueueView> {
     return this.#caller.request('updateQueue', {
       params: { id: name },
@@ -104,7 +108,7 @@ export class QueuesApi {
 
   /**
    * Stops starting this queue's tasks. Running ones continue. Returns all pauses. Needs the
-   * role operate. To pause only one group, use `pauseGroup`.
+   * role operate or the grant `controlsQueues`. To pause only one group, use `pauseGroup`.
    *
    * @throws QuorateError tooManyPauses.
    */
@@ -114,7 +118,7 @@ export class QueuesApi {
 
   /**
    * Ends the pause of this queue, and any postponement of the queue or its groups. Returns the
-   * remaining pauses. A paused group stays paused. Needs the role operate.
+   * remaining pauses. A paused group stays paused. Needs the same rights as `pause`.
    *
    * If a failed task has halted its group, pass the id of that task as `after`. The call then only
    * lets that group continue, skipping the task and the failed tasks before it.
@@ -129,7 +133,7 @@ export class QueuesApi {
   /**
    * Stops starting the tasks of one group of a queue, including tasks that are submitted later.
    * Running tasks and the other groups continue. The pause lasts until `resumeGroup`, even if the
-   * queue is resumed or gets new settings. Returns the group. Needs the role operate.
+   * queue is resumed or gets new settings. Returns the group. Needs the same rights as `pause`.
    *
    * @throws QuorateError tooManyPauses if 1,000 groups of the queue are paused.
    */
@@ -139,7 +143,7 @@ export class QueuesApi {
 
   /**
    * Ends the pause of one group, and any postponement of that group. Returns the group. Needs the
-   * role operate.
+   * same rights as `pause`.
    */
   resumeGroup(name: string, group: string): Promise<GroupView> {
     return this.#caller.request('resumeGroup', { params: { id: name }, body: { group } });
@@ -147,9 +151,8 @@ export class QueuesApi {
 
   /**
    * Changes the given limits of one group, which are its entry in the queue's `groupLimits`, and
-   * returns the queue. null removes a limit, so that the queue's `perGroup` applies again. Like any
-   * setting, these limits are replaced by `upsert`, and by a file that declares the queue. Needs the
-   * role operate.
+   * returns the queue. null removes a limit, so that the queue's `perGroup` applies again. The rules
+   * of `update` apply.
    * @throws QuorateError invalidRequest, for example if 256 other groups have limits.
    */
   async updateGroup(name: string, group: string, changes: GroupLimitOptions): Promise<QueueView> {

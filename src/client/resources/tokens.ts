@@ -17,7 +17,7 @@ export class TokensApi {
   }
 
   /**
-   * The name, role and queues of this client's token. `role` is null if the managers require no
+   * The name, role, queues and grant of this client's token. `role` is null if the managers require no
    * tokens.
    */
   whoAmI(): Promise<ResponseOf<'whoAmI'>> {

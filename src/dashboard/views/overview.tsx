@@ -141,14 +141,14 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
   return <FigureList rows={rows} />;
 }
 
-function UrgentQueues({ overview, role, scope, refreshOverview }: ViewProps) {
+function UrgentQueues({ overview, role, scope, controlsQueues, refreshOverview }: ViewProps) {
   const { listed, total } = overview.queues;
   const aside = total > listed.length && (
     <>
       the {listed.length} most urgent of <a href={linkTo(['queues'])}>{count(total)} queues</a>
     </>
   );
-  const canOperate = can({ role, scope }, 'updateQueue');
+  const canOperate = can({ role, scope, controlsQueues }, 'updateQueue');
   return (
     <Section title="Queues" aside={aside}>
       <QueueTable queues={listed} canOperate={canOperate} onChange={refreshOverview} />

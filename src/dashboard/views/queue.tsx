@@ -25,7 +25,8 @@ import type { DetailProps } from '../view-props.js';
 
 const POLL_MS = 2000;
 
-export function Queue({ id, role, scope, query }: DetailProps) {
+export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
+  const caller = { role, scope, controlsQueues };
   const { response: queue, error, refresh } = useQuery('getQueue', { params: { id } }, POLL_MS);
   const [isEditing, setEditing] = useState(false);
 
@@ -34,7 +35,7 @@ export function Queue({ id, role, scope, query }: DetailProps) {
       <div class="title queue-title">
         <h1>{id}</h1>
         {queue !== null && <QueueStatus queue={queue} />}
-        {queue !== null && can({ role, scope }, 'updateQueue') && (
+        {queue !== null && can(caller, 'updateQueue') && (
           <QueueActions queue={queue} onChange={refresh} onEdit={() => setEditing(true)} />
         )}
       </div>
@@ -54,7 +55,7 @@ export function Queue({ id, role, scope, query }: DetailProps) {
             <Groups
               queue={queue}
               query={query}
-              mayChange={can({ role, scope }, 'pauseGroup')}
+              mayChange={can(caller, 'pauseGroup')}
               onChange={refresh}
             />
           )}

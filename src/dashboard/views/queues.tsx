@@ -13,7 +13,14 @@ import type { ViewProps } from '../view-props.js';
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;
 
-export function Queues({ role, scope, overview, query, refreshOverview }: ViewProps) {
+export function Queues({
+  role,
+  scope,
+  controlsQueues,
+  overview,
+  query,
+  refreshOverview,
+}: ViewProps) {
   const { cursor } = query;
   const order = query['order'] === 'name' || cursor !== undefined ? 'name' : 'urgency';
   const input = { query: { order, cursor, limit: PAGE_SIZE } } as const;
@@ -25,7 +32,9 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
   };
   const resume = useAction(onChange);
 
-  const canOperate = can({ role, scope }, 'updateQueue');
+  const canOperate = can({ role, scope, controlsQueues }, 'updateQueue');
+  // The grant `controlsQueues` does not cover the whole cluster.
+  const canResumeCluster = scope === undefined && can({ role, scope }, 'resume');
   const { total } = overview.queues;
   const hasPages = total > PAGE_SIZE;
   const part = hasPages && order === 'urgency' ? `the ${PAGE_SIZE} most urgent of ` : '';
@@ -43,7 +52,7 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
       {overview.cluster.paused.some(({ queue }) => queue === null) && (
         <p>
           The whole cluster is paused: no task starts.{' '}
-          {canOperate && scope === undefined && (
+          {canResumeCluster && (
             <button type="button" onClick={() => resume.run(() => callApi('resume', { body: {} }))}>
               Resume the cluster
             </button>

@@ -24,6 +24,7 @@ export function newToken(
   secret = randomString(random, SECRET_LENGTH),
 ): NewToken {
   const limits = [...(token.queues ?? []), ...(token.hosts ?? []).map((host) => `host=${host}`)];
+  if (token.controlsQueues) limits.push('grant=controlsQueues');
   // A repeated request gets the same id, and so finds its token.
   const digest = createHash('sha256')
     .update([token.name, token.role, secret, ...limits].join(' '))

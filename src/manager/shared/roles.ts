@@ -16,6 +16,7 @@ import {
 import { inScope, scopeOf } from '../../model/access/scope.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { QuorateError } from '../../protocol/errors.js';
+import type { Route } from '../../protocol/routes/route.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 
 export interface Caller extends Rights {
@@ -74,8 +75,14 @@ export function requireRole(caller: Caller | null, role: RequiredRole): void {
   if (caller !== null && !allows(caller.role, role)) throw permissionDenied(caller, role);
 }
 
-export function permissionDenied({ name, role }: Caller, requiredRole: RequiredRole): QuorateError {
-  const hint = requiredRole === 'submit' ? ' (execute for programs and containers)' : '';
+export function permissionDenied(
+  { name, role }: Caller,
+  requiredRole: RequiredRole,
+  grant?: Route['grant'],
+): QuorateError {
+  let hint = requiredRole === 'submit' ? ' (execute for programs and containers)' : '';
+  if (grant === 'controlsQueues')
+    hint = ' (or, for the pauses and limits of a queue, --control-queues)';
   return new QuorateError(
     'permissionDenied',
     `${name} has the role ${role}, and this needs ${requiredRole}${hint}: ask for another token (quorate tokens create)`,

@@ -21,6 +21,9 @@ export type Role = (typeof ROLES)[number];
 /** The roles that can be limited to queues. The other roles apply to the whole cluster. */
 export const SCOPABLE_ROLES: readonly Role[] = ['read', 'submit', 'execute', 'operate', 'worker'];
 
+/** The roles that can have the grant `controlsQueues`. The higher roles include that right. */
+export const QUEUE_CONTROL_ROLES: readonly Role[] = ['read', 'submit', 'execute'];
+
 /** A token as the cluster stores it, with a hash instead of the secret. */
 export interface Token {
   readonly id: string;
@@ -40,6 +43,8 @@ export interface Token {
   readonly queues?: readonly string[];
   /** Only with `queues`: the hosts that this token may use in routes of services (route.ts). */
   readonly hosts?: readonly string[];
+  /** The token may pause and resume its queues and their groups, and update their limits. */
+  readonly controlsQueues?: true;
   /**
    * If present, the token belongs to the agent with this name, and is removed when that agent
    * leaves the cluster.

@@ -16,6 +16,8 @@ export interface Rights {
   readonly role: Role | null;
   /** The queues to which the caller's token is limited, if any. */
   readonly queues?: readonly string[] | undefined;
+  /** Whether the token has the grant to pause its queues and to update their limits. */
+  readonly controlsQueues?: boolean | undefined;
 }
 
 /**

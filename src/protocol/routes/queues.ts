@@ -1,14 +1,14 @@
-import { LEADER_READ, OPERATE, type Route } from './route.js';
+import { LEADER_READ, OPERATE, QUEUE_CONTROL, type Route } from './route.js';
 
 export const queueRoutes = {
   pause: {
-    ...OPERATE,
+    ...QUEUE_CONTROL,
     method: 'POST',
     path: '/v1/pause',
     summary: 'Stop starting tasks of a queue, or all tasks. Running tasks continue',
   },
   resume: {
-    ...OPERATE,
+    ...QUEUE_CONTROL,
     method: 'POST',
     path: '/v1/resume',
     summary: 'Allow tasks to start again. A queue that was paused by name must be resumed by name',
@@ -37,14 +37,14 @@ export const queueRoutes = {
       'List the groups of a queue that have the longest waits or the largest backlogs, or get a single group',
   },
   pauseGroup: {
-    ...OPERATE,
+    ...QUEUE_CONTROL,
     method: 'POST',
     path: '/v1/queues/:id/groups/pause',
     summary:
       'Stop starting the tasks of one group of a queue. Running tasks and the other groups continue',
   },
   resumeGroup: {
-    ...OPERATE,
+    ...QUEUE_CONTROL,
     method: 'POST',
     path: '/v1/queues/:id/groups/resume',
     summary: 'End the pause of one group of a queue, and any postponement of that group',
@@ -57,7 +57,7 @@ export const queueRoutes = {
       'Replace the settings of a queue. Omitted settings get their defaults, and a paused queue stays paused',
   },
   updateQueue: {
-    ...OPERATE,
+    ...QUEUE_CONTROL,
     method: 'POST',
     path: '/v1/queues/:id/update',
     summary: 'Change only the given settings of a queue. null restores a default',

@@ -1,4 +1,4 @@
-import type { RequiredRole } from '../../model/access/permissions.js';
+import { allows, type RequiredRole, type Rights } from '../../model/access/permissions.js';
 
 /**
  * A route of the API. Paths appear only in this folder. The schemas of requests and responses are
@@ -28,6 +28,8 @@ export interface Route {
    *   certificate may have expired.
    */
   readonly role: RequiredRole;
+  /** A token with this grant may call the route without having that role. */
+  readonly grant?: 'controlsQueues';
   /**
    * How the route treats a token that is limited to queues:
    *
@@ -61,6 +63,11 @@ export interface Route {
 
 export type ScopePolicy = 'deny' | 'filter' | 'allow';
 
+export const hasRoleOrGrant = (
+  rights: Rights,
+  { role, grant }: Pick<Route, 'role' | 'grant'>,
+): boolean => allows(rights.role, role) || (grant !== undefined && rights[grant] === true);
+
 /* Who may call, and which manager responds, for the kinds of routes that several resources have. */
 
 /** Reads of the replicated state, which every manager serves. */
@@ -80,6 +87,8 @@ export const EXECUTE = { where: 'leader', role: 'execute', scoped: 'filter' } as
 
 /** Changes of queues, and purges. */
 export const OPERATE = { where: 'leader', role: 'operate', scoped: 'filter' } as const;
+/** Pauses of queues, and updates of their limits. */
+export const QUEUE_CONTROL = { ...OPERATE, grant: 'controlsQueues' } as const;
 /** The operation of nodes and managers. */
 export const CLUSTER_OPERATE = { ...OPERATE, scoped: 'deny' } as const;
 /** The administration of the whole cluster. */

@@ -16,6 +16,11 @@ const HostGrants = ReadonlyList(Type.String({ pattern: HOST_GRANT_PATTERN, maxLe
     'For a token that is limited to `queues`: the hosts that the routes of its services may use, such as pay.example or *.billing.example',
 });
 
+const ControlsQueues = Type.Boolean({
+  description:
+    'A grant for the roles read, submit and execute. The token may pause and resume its queues and their groups, and update their limits',
+});
+
 /** Times are milliseconds since 1970. A token with `expiresAt` null does not expire. */
 export const TokenViewSchema = Type.Object({
   id: Type.String(),
@@ -26,6 +31,7 @@ export const TokenViewSchema = Type.Object({
   labels: Type.Optional(Labels),
   queues: Type.Optional(QueuePatterns),
   hosts: Type.Optional(HostGrants),
+  controlsQueues: Type.Optional(ControlsQueues),
   reservedNodes: Type.Optional(
     Type.Array(Type.String(), {
       description:
@@ -53,6 +59,7 @@ export const CreateTokenBodySchema = Closed({
   labels: Type.Optional(Labels),
   queues: Type.Optional(QueuePatterns),
   hosts: Type.Optional(HostGrants),
+  controlsQueues: Type.Optional(ControlsQueues),
 });
 export type CreateTokenBody = Static<typeof CreateTokenBodySchema>;
 
@@ -70,6 +77,7 @@ export const CallerSchema = Type.Object({
   name: Type.String(),
   role: Nullable(RoleSchema),
   queues: Type.Optional(QueuePatterns),
+  controlsQueues: Type.Optional(ControlsQueues),
 });
 
 const Pem = Type.String({ maxLength: 4096, pattern: '^-----BEGIN ' });

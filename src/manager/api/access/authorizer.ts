@@ -11,10 +11,10 @@ import type { Socket } from 'node:net';
 import { NO_SERVER } from '../../../../raft/ids.js';
 import { clusterDigest } from '../../../client/access/fetch-ca.js';
 import type { Role, Token } from '../../../model/access/credentials.js';
-import { allows, type RequiredRole } from '../../../model/access/permissions.js';
+import type { RequiredRole } from '../../../model/access/permissions.js';
 import type { NodeId } from '../../../model/ids.js';
 import { PROXY_HINT, QuorateError, TOKEN_HINT } from '../../../protocol/errors.js';
-import type { Route } from '../../../protocol/routes/route.js';
+import { hasRoleOrGrant, type Route } from '../../../protocol/routes/route.js';
 import { routes } from '../../../protocol/routes.js';
 import { parseToken } from '../../../protocol/token.js';
 import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
@@ -42,7 +42,9 @@ export interface AuthorizerOptions {
  * Who may use a route. The role `anybody` needs no token, and `known` accepts every valid token.
  * `scoped` says whether a token with a scope is admitted.
  */
-export type AccessRule = Pick<Route, 'role' | 'scoped' | 'path'> & { readonly method: string };
+export type AccessRule = Pick<Route, 'role' | 'grant' | 'scoped' | 'path'> & {
+  readonly method: string;
+};
 
 /** What a server needs of an authorizer. */
 export type Admission = Pick<Authorizer, 'admit' | 'knows'>;
@@ -113,28 +115,28 @@ export class Authorizer {
   }
 
   #authenticate(
-    { role: requiredRole, path }: AccessRule,
+    rule: AccessRule,
     authorization: string | undefined,
     socket: Socket | null,
   ): Caller | Promise<Caller> {
     const { replica } = this.#options;
-    const isRenewal = path === routes.issueCertificate.path;
+    const isRenewal = rule.path === routes.issueCertificate.path;
     const machine =
       authenticateNode(replica, authorization) ??
       this.#certificates.authenticate(socket, authorization, isRenewal);
     if (machine instanceof Promise)
-      return machine.then((caller) => this.#authorize(requiredRole, this.#withScope(caller)));
-    if (machine !== null) return this.#authorize(requiredRole, this.#withScope(machine));
-    return this.#authenticateByToken(requiredRole, authorization);
+      return machine.then((caller) => this.#authorize(rule, this.#withScope(caller)));
+    if (machine !== null) return this.#authorize(rule, this.#withScope(machine));
+    return this.#authenticateByToken(rule, authorization);
   }
 
   #authenticateByToken(
-    requiredRole: RequiredRole,
+    rule: AccessRule,
     authorization: string | undefined,
   ): Caller | Promise<Caller> {
     if (authorization === undefined) {
       const usesTls = this.#options.ring !== null;
-      const mayBeFounder = !usesTls && requiredRole === 'manager' && this.#isBootstrapping;
+      const mayBeFounder = !usesTls && rule.role === 'manager' && this.#isBootstrapping;
       if (mayBeFounder) return ANONYMOUS;
       throw new QuorateError(
         'tokenMissing',
@@ -144,8 +146,8 @@ export class Authorizer {
 
     const known = this.#lookUp(authorization);
     return known !== null
-      ? this.#authorize(requiredRole, known)
-      : this.#lookUpLatest(authorization).then((caller) => this.#authorize(requiredRole, caller));
+      ? this.#authorize(rule, known)
+      : this.#lookUpLatest(authorization).then((caller) => this.#authorize(rule, caller));
   }
 
   /** A worker's certificate has the scope of the token that obtained it. */
@@ -173,8 +175,9 @@ export class Authorizer {
    * Returns the caller. Throws if the caller lacks the role or a required certificate, or if this
    * manager has had no leader for too long to trust its list of tokens.
    */
-  #authorize(requiredRole: RequiredRole, caller: Caller): Caller {
-    if (!allows(caller.role, requiredRole)) throw permissionDenied(caller, requiredRole);
+  #authorize(rule: AccessRule, caller: Caller): Caller {
+    const { role: requiredRole, grant } = rule;
+    if (!hasRoleOrGrant(caller, rule)) throw permissionDenied(caller, requiredRole, grant);
 
     const { clock, replica, ring: keyring } = this.#options;
     const needsCertificate = requiredRole === 'worker' && keyring !== null;
@@ -284,8 +287,17 @@ export class Authorizer {
   }
 }
 
-function toCaller({ name, role, id, queues }: Token, authorization: string): Caller {
-  return { name, role, boundTo: null, token: id, queues, authorization };
+function toCaller(token: Token, authorization: string): Caller {
+  const { name, role, id, queues, controlsQueues } = token;
+  return {
+    name,
+    role,
+    boundTo: null,
+    token: id,
+    queues,
+    authorization,
+    ...(controlsQueues && { controlsQueues }),
+  };
 }
 
 function invalidToken(id: string, role: Role): QuorateError {

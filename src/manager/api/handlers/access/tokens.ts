@@ -5,16 +5,21 @@
 
 import { revocableTokens } from '../../../../cluster/commands/nodes/owners.js';
 import { listLeftovers } from '../../../../cluster/queries/revoked-tokens.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
 import {
   type JoinToken,
   MAX_TOKEN_BYTES,
+  QUEUE_CONTROL_ROLES,
+  type Role,
   SCOPABLE_ROLES,
 } from '../../../../model/access/credentials.js';
 import { allows } from '../../../../model/access/permissions.js';
+import { hasRule, RULES } from '../../../../model/versions.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { TokenView } from '../../../../protocol/schemas/access.js';
 import { newLogin, parseLogin } from '../../../keys/login.js';
 import { deriveJoinKey, newToken } from '../../../keys/token.js';
+import { formatTooEarly } from '../../../shared/errors.js';
 import { requireSize } from '../../../shared/json-size.js';
 import { requireDuration } from '../../../tasks/options.js';
 import { getTrustedCas } from '../../access/client-certificate.js';
@@ -34,6 +39,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       name: caller?.name ?? 'anybody',
       role: caller?.role ?? null,
       ...(caller?.queues && { queues: caller.queues }),
+      ...(caller?.controlsQueues && { controlsQueues: true }),
     }),
 
     listTokens: async () => {
@@ -51,7 +57,9 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
     },
 
     createToken: async (
-      { body: { name, role, secret, expiresAt = null, ttl, labels, queues, hosts } },
+      {
+        body: { name, role, secret, expiresAt = null, ttl, labels, queues, hosts, controlsQueues },
+      },
       { caller },
     ) => {
       if (ttl !== undefined && expiresAt !== null)
@@ -73,6 +81,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
           ['hosts'],
           'only a token with queues and the role execute or operate can have hosts. Without queues, it may route any host',
         );
+      if (controlsQueues) checkQueueControl(replica.state, role);
 
       const { text, token } = newToken(
         random,
@@ -85,6 +94,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
           ...(labels === undefined ? {} : { labels }),
           ...(queues && { queues }),
           ...(hosts && { hosts }),
+          ...(controlsQueues && { controlsQueues }),
         },
         secret,
       );
@@ -168,10 +178,30 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
   });
 }
 
+function checkQueueControl(state: ClusterState, role: Role): void {
+  if (!QUEUE_CONTROL_ROLES.includes(role))
+    throw fieldError(
+      ['controlsQueues'],
+      `this grant is for the roles ${QUEUE_CONTROL_ROLES.join(', ')}, and not for ${role}. The roles operate and admin control queues without it`,
+    );
+
+  if (hasRule(state, 'queueControlGrants')) return;
+  const gated = { option: 'controlsQueues', version: RULES.queueControlGrants };
+  throw new QuorateError('upgradeUnfinished', formatTooEarly(gated, state.version));
+}
+
 function toView(token: JoinToken): TokenView {
-  const { id, name, role, createdAt, expiresAt, labels, queues, hosts } = token;
+  const { id, name, role, createdAt, expiresAt, labels, queues, hosts, controlsQueues } = token;
   const limits = { ...(labels && { labels }), ...(queues && { queues }), ...(hosts && { hosts }) };
-  return { id, name, role, createdAt, expiresAt, ...limits };
+  return {
+    id,
+    name,
+    role,
+    createdAt,
+    expiresAt,
+    ...limits,
+    ...(controlsQueues && { controlsQueues }),
+  };
 }
 
 const LOGIN_TTL_MS = 86_400_000;

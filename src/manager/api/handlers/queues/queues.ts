@@ -22,6 +22,7 @@ import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../propose.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from '../read-consistency.js';
 import { identifyCall } from '../repeated-calls.js';
+import { requireRightToPauseCluster, requireRightToSettings } from './control.js';
 
 const CURSOR_PREFIX = 'q:';
 
@@ -38,6 +39,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
   const upsert =
     ({ merge }: { merge: boolean }): ApiHandlers['upsertQueue'] =>
     async ({ params: { id: name }, body }, context) => {
+      requireRightToSettings(context.caller, body);
       const settings = parseOptions(replica, QUEUE_CHANGES, body);
       return change({ type: 'upsertQueue', name, settings, merge }, context);
     };
@@ -117,6 +119,8 @@ export function pauseHandlers({ replica }: HandlersOptions) {
       throw fieldError(['queue'], 'is required with after');
     const haltedTask = after !== undefined && { after: taskId(after) };
     const { caller } = context;
+    if (queue === undefined) requireRightToPauseCluster(caller);
+
     const call = identifyCall(context, `${type} ${queue ?? ''}`);
     const command = { type, queue: queue ?? null, ...haltedTask, ...(call && { call }) };
     await proposeOrThrow(replica, command, caller);

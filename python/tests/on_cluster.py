@@ -76,6 +76,39 @@ class Calls(unittest.TestCase):
         client.delete_schedule("s")
         self.assert_code("scheduleNotFound", client.get_schedule, "s")
 
+    def test_rerun(self):
+        original = client.wait_for(client.submit("echo", b"\xff", labels={"hook": "7"}).id)
+        self.assertEqual(client.wait_for(client.rerun(original.id).id).value, b"\xff")
+
+        copy, repeat = (client.rerun(original.id, id="again") for _ in range(2))
+        self.assertEqual(
+            [copy.id, copy.existing, repeat.id, repeat.existing], ["again", False, "again", True]
+        )
+        self.assertEqual(len(client.list_tasks(label="hook=7")), 3)
+        self.assert_code("taskNotFinished", client.rerun, client.submit("echo", delay="1d").id)
+
+    def test_queue_control(self):
+        own = {"acme_inc": {"concurrency": 2, "rate_limit": {"max": 1, "per": timedelta(minutes=1)}}}
+        client.update_queue("q", rate_limit={"max": 14, "per": 1}, max_pending=9, group_limits=own)
+        client.update_queue("q", max_pending=None, group_limits={"acme_inc": {"concurrency": None}})
+        settings = client.get_queue("q")["settings"]
+        self.assertEqual([settings["rateLimit"]["per"], settings["maxPending"]], [1000, None])
+        self.assertEqual(
+            settings["groupLimits"],
+            {"acme_inc": {"concurrency": None, "rateLimit": {"max": 1, "per": 60_000, "burst": None}}},
+        )
+        self.assertRaises(TypeError, client.update_queue, "q", per_group={"concurency": 1})
+
+        client.pause_queue("q")
+        client.pause_group("q", "acme")
+        self.assertEqual(
+            [client.get_queue("q")[name] for name in ("paused", "pausedGroups")], [True, ["acme"]]
+        )
+        client.resume_queue("q")
+        client.resume_group("q", "acme")
+        self.assertFalse(any(client.get_queue("q").get(name) for name in ("paused", "pausedGroups")))
+        self.assert_code("invalidRequest", client.pause_queue, None)
+
     def test_arrays(self):
         for array, values in [
             ({"inputs": [1, None]}, [1, None]),

@@ -122,6 +122,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/retry.js'),
     },
     {
+      name: 'rerun',
+      summary: 'run a finished task again, as a new task',
+      load: () => import('./commands/rerun.js'),
+    },
+    {
       name: 'signal',
       summary: 'send a signal to a handler that waits for it',
       load: () => import('./commands/signal.js'),

@@ -50,6 +50,7 @@ import { checkJsonInput } from './tasks/check-input.js';
 import { Followers } from './tasks/log-polls.js';
 import { type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
 import { estimateBytes, withPayload } from './tasks/payloads.js';
+import { rerun } from './tasks/rerun.js';
 import { getSuccessor } from './tasks/shared-task.js';
 import { SubmitBatcher } from './tasks/submit-batcher.js';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.js';
@@ -472,6 +473,18 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   }
 
   /**
+   * Submits a copy of a finished task, with the same input and options, but without its start time
+   * and deadlines. The copy is a new task, so all of its steps run again. If you give the copy an
+   * `id`, repeating the call will not create a second task. The client's middleware does not run.
+   * @throws QuorateError taskNotFound; taskNotFinished; uniqueConflict while an unfinished task has
+   * the same unique key; invalidRequest for a workflow or its members; and what `submit` throws.
+   */
+  async rerun(id: string, options: { readonly id?: string } = {}): Promise<SubmitResult> {
+    checkOptions('rerun', options, { id: true });
+    return rerun(this.caller, id, options.id);
+  }
+
+  /**
    * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that arrives early
    * is kept, and each wait takes the oldest unused signal with the name that it waits for. Each
    * call sends a new signal, unless an earlier call for this task and name had the same
@@ -732,6 +745,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
 // The calls that must refuse a surplus argument, each with its number of parameters.
 limitArguments('', Client, { cancel: 2, cancelTasks: 2, retry: 2, retryTasks: 2, apply: 2 });
 limitArguments('', Client, { signal: 4, wake: 2, updateTask: 2, deleteTask: 1, purgeTasks: 2 });
+limitArguments('', Client, { rerun: 2 });
 limitArguments('queues.', QueuesApi, { upsert: 2, update: 2, reset: 1, pause: 1, resume: 2 });
 limitArguments('queues.', QueuesApi, { pauseGroup: 2, resumeGroup: 2, updateGroup: 3 });
 limitArguments('schedules.', SchedulesApi, { upsert: 2, delete: 1, pause: 1, resume: 1, run: 2 });

@@ -270,6 +270,7 @@ const ROWS = {
     }),
     response: taskStreams.StreamPageSchema,
   },
+  rerunTask: { body: tasks.RerunBodySchema, response: tasks.SubmitResultSchema },
   signalTask: { body: tasks.SignalBodySchema, response: RevisionSchema },
   wakeTask: { body: Closed({ name: tasks.CheckpointName }), response: RevisionSchema },
   listCheckpoints: {

@@ -91,7 +91,10 @@ export const isLongPoll = (route: Route, query: unknown): boolean =>
 
 /** Whether the route creates tasks whose ids make it safe to repeat within the retry window. */
 export const isSubmit = (name: RouteName): boolean =>
-  name === 'submitTask' || name === 'submitTasks' || name === 'submitWorkflow';
+  name === 'submitTask' ||
+  name === 'submitTasks' ||
+  name === 'submitWorkflow' ||
+  name === 'rerunTask';
 
 export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<Flag>[] =>
   (Object.keys(routes) as RouteWith<Flag>[]).filter((name) => flag in routes[name]);

@@ -8,6 +8,7 @@ from .._errors import QuorateError
 from ._async_client import AsyncQuorateClient
 from ._client import QuorateClient
 from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, WorkflowRequest
+from ._queues import QueueLimits
 from ._streams import ChunkEvent, EndEvent, ResetEvent, StreamEvent
 from ._tasks import (
     InvalidPayloadError,
@@ -23,6 +24,7 @@ __all__ = [
     "ChunkEvent",
     "EndEvent",
     "InvalidPayloadError",
+    "QueueLimits",
     "QuorateClient",
     "QuorateError",
     "ResetEvent",

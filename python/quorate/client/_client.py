@@ -26,6 +26,7 @@ from ._options import (
     to_query,
     to_seconds,
 )
+from ._queues import QueueLimits, convert_limits
 from ._streams import StreamEvent, StreamReader, StreamWaits
 from ._submit_many import submit_many
 from ._tasks import Submitted, Task, find_successor, require_value, to_task, wait_timeout_error
@@ -122,10 +123,10 @@ class QuorateClient:
                 return
             query["cursor"] = page["cursor"]
 
-    def _submit(self, route: str, body: dict[str, Any]) -> Submitted:
+    def _submit(self, route: str, body: dict[str, Any], original_id: str = "") -> Submitted:
         id = body.setdefault("id", str(uuid.uuid4()))
         try:
-            response = self._call(route, body=body)
+            response = self._call(route, original_id, body)
         except QuorateError as error:
             error.task_id = id
             raise
@@ -269,6 +270,15 @@ class QuorateClient:
         # Without a view, the task has already succeeded after an earlier try of this call.
         return self.get_task(id) if view is None else to_task(view)
 
+    def rerun(self, task_id: str, /, *, id: str | None = None) -> Submitted:
+        """Submits a copy of a finished task, with the same input and options, but without its dates.
+
+        If you give the copy an `id`, repeating the call will not create a second task. Raises the errors
+        of `submit`, and QuorateError: taskNotFound, taskNotFinished. For a workflow or one of its
+        members, the code is invalidRequest.
+        """
+        return self._submit("rerunTask", {} if id is None else {"id": id}, task_id)
+
     def cancel(self, id: str, *, reason: str | None = None, force: bool = False) -> Task:
         """Cancels a task or workflow.
 
@@ -306,6 +316,34 @@ class QuorateClient:
     def list_workflow_tasks(self, id: str) -> list[dict[str, Any]]:
         """The members of a workflow or array. Raises QuorateError: workflowNotFound."""
         return list(self._list("listWorkflowTasks", "tasks", id))
+
+    def get_queue(self, name: str) -> dict[str, Any]:
+        """The QueueView, with the queue's `settings` and `counts`, and whether it is `paused`."""
+        return self._call("getQueue", name)
+
+    def update_queue(self, name: str, **limits: Unpack[QueueLimits]) -> dict[str, Any]:
+        """Changes only the given limits of a queue, and returns its QueueView. None removes a limit.
+
+        Like the methods that pause and resume, this needs the role operate or the grant controlsQueues.
+        Raises TypeError for an unknown limit, and QuorateError: invalidRequest, permissionDenied.
+        """
+        return self._call("updateQueue", name, convert_limits(limits, QueueLimits))
+
+    def pause_queue(self, name: str) -> None:
+        """Stops starting the tasks of a queue. Running tasks continue."""
+        self._call("pause", body={"queue": name})
+
+    def resume_queue(self, name: str) -> None:
+        """Ends the pause of a queue, and any postponement. A paused group stays paused."""
+        self._call("resume", body={"queue": name})
+
+    def pause_group(self, queue: str, group: str) -> None:
+        """Stops starting the tasks of one group of a queue. The other groups continue."""
+        self._call("pauseGroup", queue, {"group": group})
+
+    def resume_group(self, queue: str, group: str) -> None:
+        """Ends the pause of one group of a queue, and any postponement of that group."""
+        self._call("resumeGroup", queue, {"group": group})
 
     def upsert_schedule(self, id: str, **options: Unpack[ScheduleOptions]) -> dict[str, Any]:
         """Creates or changes a schedule, and returns its ScheduleView.

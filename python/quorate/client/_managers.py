@@ -42,6 +42,7 @@ ROUTES = {
     "listTasks": ("GET", "/v1/tasks"),
     "getStream": ("GET", "/v1/tasks/{id}/stream"),
     "retryTask": ("POST", "/v1/tasks/{id}/retry"),
+    "rerunTask": ("POST", "/v1/tasks/{id}/rerun"),
     "getTask": ("GET", "/v1/tasks/{id}"),
     "cancelTask": ("POST", "/v1/tasks/{id}/cancel"),
     "signalTask": ("POST", "/v1/tasks/{id}/signal"),
@@ -49,6 +50,12 @@ ROUTES = {
     "submitWorkflow": ("POST", "/v1/workflows"),
     "getWorkflow": ("GET", "/v1/workflows/{id}"),
     "listWorkflowTasks": ("GET", "/v1/workflows/{id}/tasks"),
+    "getQueue": ("GET", "/v1/queues/{id}"),
+    "updateQueue": ("POST", "/v1/queues/{id}/update"),
+    "pause": ("POST", "/v1/pause"),
+    "resume": ("POST", "/v1/resume"),
+    "pauseGroup": ("POST", "/v1/queues/{id}/groups/pause"),
+    "resumeGroup": ("POST", "/v1/queues/{id}/groups/resume"),
     "upsertSchedule": ("POST", "/v1/schedules"),
     "listSchedules": ("GET", "/v1/schedules"),
     "getSchedule": ("GET", "/v1/schedules/{id}"),
@@ -72,6 +79,7 @@ RETRYABLE_CODES = frozenset(
 DONE_BY_EARLIER_TRY = {
     "submitTask": "taskFinished",
     "submitWorkflow": "taskFinished",
+    "rerunTask": "taskFinished",
     "retryTask": "taskFinished",
     "removeSchedule": "scheduleNotFound",
 }
@@ -155,9 +163,13 @@ class _Call:
         return method != "GET" and self.route != "pollWaits"
 
     @property
+    def is_submit(self) -> bool:
+        return self.route.startswith("submit") or self.route == "rerunTask"
+
+    @property
     def needs_term(self) -> bool:
         """A submit spends no round trip on learning the term, because its task's id protects it too."""
-        return self.is_write and not self.route.startswith("submit")
+        return self.is_write and not self.is_submit
 
     def limit(self, seconds: float) -> float:
         """Shortens a duration so that it ends by the call's deadline."""
@@ -288,8 +300,7 @@ class Managers:
     def _give_up(self, call: _Call, code: str, failures: dict[str, Exception]) -> QuorateError:
         method, _ = ROUTES[call.route]
         if call.is_write and call.unanswered_since is not None:
-            is_submit = call.route.startswith("submit")
-            next_step = "repeat it with the same id" if is_submit else "check that before you repeat it"
+            next_step = "repeat it with the same id" if call.is_submit else "check that before you repeat it"
             code, advice = "outcomeUnknown", f"It may have been carried out: {next_step}"
         elif call.waits_until is not None and self._are_all_foreign(failures):
             code, advice = "certificateUntrusted", "Check that these are the managers of the task's cluster"
@@ -321,7 +332,7 @@ class Managers:
 
     def _check_retry_window(self, url: str, call: _Call) -> None:
         """Raises if it is too late to repeat a submit, because its task could then run twice."""
-        if call.unanswered_since is None or not call.route.startswith("submit"):
+        if call.unanswered_since is None or not call.is_submit:
             return
 
         if self._retry_window is None:
@@ -453,7 +464,7 @@ def _check_refused_repeat(call: _Call, refusal: QuorateError) -> None:
 
     For example, the token may have expired between the two tries.
     """
-    creates_task = call.route.startswith("submit") or call.route == "triggerSchedule"
+    creates_task = call.is_submit or call.route == "triggerSchedule"
     if creates_task and refusal.code not in CONCLUSIVE_CODES:
         raise refused_repeat_error(refusal) from refusal
 

@@ -69,6 +69,14 @@ export const taskRoutes = {
     summary:
       'Run a failed or cancelled task again, with all of its attempts restored. If the task is waiting between two attempts, the next attempt starts at once. For a workflow or array, only the tasks that did not succeed run again',
   },
+  rerunTask: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/:id/rerun',
+    admission: 'submit',
+    summary:
+      'Submit a copy of a finished task, with the same input and options. A repeated request with the same `id` for the copy creates only one task',
+  },
   cancelTasks: {
     ...SUBMIT,
     method: 'POST',

@@ -146,6 +146,13 @@ export const IsCreator = Type.Optional(
 export const SubmitRequestSchema = Closed({ ...TaskRequestSchema.properties, callerId: CallerId });
 export type SubmitRequest = Static<typeof SubmitRequestSchema>;
 
+export const RerunBodySchema = Closed({
+  id: Type.Optional({
+    ...Id,
+    description: 'The id of the copy. Default: a new UUID v7',
+  } as typeof Id),
+});
+
 export const TaskUpdateSchema = Closed({
   priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
   runAt: Type.Optional(

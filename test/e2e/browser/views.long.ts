@@ -178,6 +178,69 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   t.same(pageErrors, []);
 });
 
+t.test(
+  'a token with the grant controls its queue, and reruns no task over a newer one',
+  async (t) => {
+    const browser = await openBrowser(t);
+    if (browser === null) return;
+
+    const cluster = await InProcessCluster.open(t, 1, { tokens: true });
+    const key = readConsoleKey(cluster.directoryOf(1));
+    if (key === null) throw new Error('the manager left no key');
+    const client = cluster.closing(
+      new QuorateClient({ managers: [key.address], token: key.token }),
+    );
+
+    const options = { group: 'acme', unique: { key: 'k', onConflict: 'replace' } } as const;
+    await client.submit('mail', 'old', { ...options, id: 'old' });
+    await client.submit('mail', 'newer', { ...options, id: 'newer' });
+    const { token } = await client.tokens.create({
+      name: 'web',
+      role: 'submit',
+      controlsQueues: true,
+    });
+
+    const address = cluster.at(1).apiAddress;
+    const { page, wrong: pageErrors } = await openPage(browser, `${address}/queues/mail`);
+    const button = (name: string) => page.getByRole('button', { name, exact: true });
+    await page.getByLabel('Token').fill(token);
+    await page.keyboard.press('Enter');
+
+    await button('Limits of mail').click();
+    await page.getByRole('dialog').getByLabel('Concurrency').first().fill('7');
+    await button('Save').click();
+    await page.getByRole('dialog').waitFor({ state: 'hidden' });
+    await button('Pause group acme').click();
+    await button('Resume group acme').waitFor();
+    await button('Pause mail').click();
+    await button('Resume mail').waitFor();
+
+    await client.apply({ queues: { mail: { weight: 2 } } });
+    t.match(await client.queues.get('mail'), {
+      paused: true,
+      pausedGroups: ['acme'],
+      settings: { concurrency: 7, weight: 2 },
+    });
+
+    await page.goto(address);
+    await button('Resume mail').click();
+    await button('Pause mail').waitFor();
+
+    await client.cluster.pause();
+    await page.goto(`${address}/queues`);
+    await page.getByText('The whole cluster is paused: no task starts.').waitFor();
+    await button('Limits of mail').waitFor();
+    t.equal(await button('Resume the cluster').count(), 0);
+
+    await page.goto(`${address}/tasks/old`);
+    await button('Edit and run again').click();
+    await button('Submit').click();
+    await page.getByText('task newer has the unique key').waitFor();
+    t.equal((await client.getTask('newer')).state, 'pending');
+    t.same(pageErrors, []);
+  },
+);
+
 t.test('a page explains conditions, forbidden secrets and errors in the right words', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;

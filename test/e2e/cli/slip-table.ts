@@ -46,6 +46,7 @@ export const METHODS: Readonly<Record<string, MethodRow>> = {
       [['ended', { dependents: 'false' }], BOOLEAN],
     ],
   },
+  rerun: { args: ['ended', {}] },
   retryTasks: {
     args: [{ state: 'cancelled' }, {}],
     slips: [
@@ -228,6 +229,7 @@ export const COMMANDS: Readonly<Record<string, readonly Slip<string>[]>> = {
     ['ended --fresh 0', SWITCH],
     ['--dependents No ended', SWITCH],
   ],
+  rerun: [['ended --id --json', NO_VALUE]],
   signal: [['waiting go --request-id --json', NO_VALUE]],
   wake: lostFile('waiting nap'),
   update: [['--state pending --priority 3 --group --dry-run', NO_VALUE]],
@@ -335,6 +337,12 @@ export const PYTHON_METHODS: Readonly<Record<string, readonly Slip<string>[]>> =
     ['"ended", fresh="false"', /fresh: expected True or False/],
     ['"ended", dependents="false"', /dependents: expected True or False/],
   ],
+  rerun: [['"ended", dry_run=True', /unexpected keyword/]],
+  update_queue: [['"work", dry_run=True', /there is no limit 'dry_run'/]],
+  pause_queue: [['None', /queue/]],
+  resume_queue: [['None', /queue/]],
+  pause_group: [['"work", None', /group/]],
+  resume_group: [['"work", None', /group/]],
   signal: [['"waiting", "go", dry_run=True', /unexpected keyword/]],
   upsert_schedule: [['"other", every="1h", dry_run=True', /has no option 'dry_run'/]],
   pause_schedule: [['"shop.yearly", dry_run=True', /unexpected keyword/]],

@@ -69,7 +69,11 @@ t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) =
     workers: ['w1'],
     workerArgs: ['--handlers', file],
   });
-  const { token } = await client.tokens.create({ name: 'python', role: 'submit' });
+  const { token } = await client.tokens.create({
+    name: 'python',
+    role: 'submit',
+    controlsQueues: true,
+  });
   const leader = await local.leader();
   // The Python test expects the leader first. It runs 120 tasks, and meanwhile freezes the first
   // manager and kills the second.

@@ -429,6 +429,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       body: { filter: { queue: queue(), kind: one(...KIND_FILTERS) }, dependents: flag() },
     }),
   },
+  rerunTask: { weight: 2, request: (_, { taskId }) => ({ ...byId(taskId()), body: {} }) },
   signalTask: {
     weight: 4,
     request: (_, { taskId, one }) => ({

@@ -24,8 +24,8 @@ import {
   checkQueueCount,
   getOrCreateQueue,
   getQueueSettings,
-  linkLimiter,
   getQueueUpdates,
+  linkLimiter,
   markQueue,
 } from '../../state/queues/table.js';
 import { dequeue, enqueue } from '../../state/queues/waiting-tasks.js';

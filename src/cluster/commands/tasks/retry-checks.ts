@@ -214,7 +214,7 @@ function checkLinks(
   return checkOrder(context, task, cost);
 }
 
-export function findMissingDependency(context: ApplyContext, task: Task): TaskId | null {
+export function findMissingDependency(context: Reader, task: Task): TaskId | null {
   for (const dependency of listDependencyIds(task)) {
     const found = findTaskOrRemains(context, dependency);
     // A task submitted later has only reused the dependency's id, and might depend on this task.

@@ -4,10 +4,8 @@
  * own fields, and the user edits all other options as JSON in the field `more`.
  */
 import { HIDDEN } from '../../../model/access/credentials.js';
-import { lacking, type Rows } from '../../../model/options/option.js';
-import { ROWS_BY_RUN_TYPE } from '../../../model/options/run.js';
-import { REQUEST_ROWS } from '../../../model/options/task.js';
 import type { Run } from '../../../model/task.js';
+import { copyOptions, copyRunOptions } from '../../../model/tasks/copy.js';
 import { formatExactDuration } from '../../../model/text/durations.js';
 import { parsePayload, stringifyJson } from '../../../model/util/json-numbers.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
@@ -37,31 +35,6 @@ export type Draft = typeof EMPTY_DRAFT;
 const MAX_EDITED_CHARS = 200_000;
 
 /**
- * Picks the options that a copy of a task must state. `rows` defines the options (model/options).
- * An option at its default is left out, unless a queue could then replace it with another default.
- */
-function pickOptions(rows: Rows, view: object): Record<string, unknown> {
-  const options: Record<string, unknown> = {};
-  for (const [name, value] of Object.entries(view)) {
-    const row = rows[name];
-    if (row === undefined) continue;
-
-    const isDefault = JSON.stringify(value) === JSON.stringify(row.default);
-    if (!isDefault || row.traits.includes('queueDefault')) options[name] = value;
-  }
-  return options;
-}
-
-function pickTaskOptions(task: TaskView): Record<string, unknown> {
-  // The copy is not a run of the schedule, so it does not get the schedule's label.
-  const labels = { ...task.labels };
-  if (task.scheduleId !== undefined) delete labels['schedule'];
-
-  const rowsWithoutDates = lacking(REQUEST_ROWS, 'time');
-  return pickOptions(rowsWithoutDates, { ...task, labels, delay: 0 });
-}
-
-/**
  * Returns a draft for a copy of the task, without the task's dates, delay and dependencies. If the
  * input is binary or too large to edit, the draft leaves it out, and `originalRun` is set.
  */
@@ -77,10 +50,9 @@ export function toDraft(task: TaskView): {
     priority,
     maxAttempts,
     timeout: _timeout,
+    unique,
     ...more
-  } = pickTaskOptions(task);
-  const { key = '', ...uniqueOptions } = task.unique ?? {};
-  if (key !== '') more['unique'] = uniqueOptions;
+  } = copyOptions(task);
 
   const draft = {
     ...EMPTY_DRAFT,
@@ -89,7 +61,7 @@ export function toDraft(task: TaskView): {
     priority: String(priority),
     maxAttempts: String(maxAttempts),
     timeout: formatExactDuration(task.timeout),
-    unique: key,
+    unique: unique?.key ?? '',
   };
 
   if (run.type === 'handler') {
@@ -101,7 +73,7 @@ export function toDraft(task: TaskView): {
     };
   }
 
-  const { command = [], ...runOptions } = pickOptions(ROWS_BY_RUN_TYPE[run.type], run);
+  const { command = [], ...runOptions } = copyRunOptions(run);
   draft.command = formatWords(run.type === 'exec' ? run.argv : (command as string[]));
   draft.image = run.type === 'container' ? run.image : '';
   draft.more = stringifyJson({ run: runOptions, ...more }, 2);
@@ -174,11 +146,7 @@ export function toRequest(draft: Draft, originalRun: Run | null): TaskRequest {
   for (const name of ['priority', 'maxAttempts', 'timeout', 'delay'] as const) {
     if (draft[name].trim() !== '') request[name] = toNumberOrText(draft[name]);
   }
-
-  // If the user clears the unique key of a copied task, drop the options of that key too.
-  const hasOptionsWithoutKey = typeof more.unique === 'object' && !('key' in (more.unique ?? {}));
   if (draft.unique !== '') request['unique'] = { ...more.unique, key: draft.unique };
-  else if (hasOptionsWithoutKey) request['unique'] = undefined;
 
   return request as TaskRequest;
 }

@@ -195,13 +195,13 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
 
 function describeCopy({ workflowId, dependsOn, unique }: TaskView): string {
   const isInGraph = workflowId !== undefined || dependsOn !== undefined;
-  const replacesOthers = unique?.onConflict === 'replace' || unique?.onConflict === 'coalesce';
 
   let text =
     'This submits a new task with the same options, but without their start time and deadlines.';
   if (isInGraph)
     text +=
       ' The new task runs on its own: it gets no results, index or parameters from a workflow, and no task waits for it.';
-  if (replacesOthers) text += ' It can cancel an unfinished task with the same unique key.';
+  if (unique?.ttl)
+    text += ' The unique key is left out, because its ttl could refuse the new task.';
   return text;
 }

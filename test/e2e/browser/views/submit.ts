@@ -141,18 +141,28 @@ async function checkCopies(t: Test, demo: Demo, page: Page): Promise<void> {
   await client.queues.upsert(QUEUE, { defaults: { maxAttempts: 9, stopTimeout: '1m' } });
   await openCopy(page, address, 'first');
   await fill(page, { Input: '{"n": 2}' });
-  await button(page, 'Submit').click();
-  await page.getByText('Nothing new was submitted, because first has this id or unique').waitFor();
+  t.match(await findError(page, 'Unique key'), /task first has the unique key/);
   await demo.inspect(t, page, 'submit-again');
 
   await client.cancel('first');
   const copy = await submit(page, demo);
   t.strictSame(copy.run, handler('nobody', { n: 2 }));
-  t.strictSame(optionsOf(copy), optionsOf(await client.getTask('first')));
+  const first = await client.getTask('first');
+  const unique = first.unique && { ...first.unique, onConflict: 'reject' as const };
+  t.strictSame(optionsOf(copy), optionsOf({ ...first, unique }));
 
   await openForm(page, address);
   await fill(page, { Handler: 'nobody', 'Unique key': 'k' });
   t.match(await findError(page, 'Unique key'), new RegExp(copy.id));
+
+  await fill(page, {
+    [MORE]: JSON.stringify({ labels, unique: { onConflict: 'ignore' } }),
+    Queue: QUEUE,
+  });
+  await button(page, 'Submit').click();
+  await page
+    .getByText(`Nothing new was submitted, because ${copy.id} has this id or unique`)
+    .waitFor();
 
   for (const input of [Uint8Array.of(0, 255, 7), 'large '.repeat(50_000)]) {
     const { id } = await client.submit('nobody', input, own);

@@ -100,6 +100,7 @@ const CASES: Partial<Record<RouteName, readonly Request[]>> = {
   getStream: PLAIN,
   cancelTask: EMPTY_BODY,
   retryTask: [{}, { params: { id: 'mixed:own' }, query: { dependents: 'retry' } }],
+  rerunTask: EMPTY_BODY,
   cancelTasks: withBodies(...FILTERS.map((filter) => ({ filter }))),
   retryTasks: withBodies(...FILTERS.map((filter) => ({ filter, dependents: true }))),
   signalTask: withBodies({ name: 'go' }),

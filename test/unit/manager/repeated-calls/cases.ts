@@ -193,6 +193,12 @@ const TASK_CASES: Record<string, Case> = {
     meanwhile: cancel,
     result: { state: 'cancelled' },
   },
+  rerunTask: {
+    prepare: [task, cancel],
+    send: ({ client }) => client.rerun('a'),
+    meanwhile: runTasks,
+    result: { existing: true, state: 'succeeded' },
+  },
   // The first request of a bulk change is a dry run. once.test.ts loses the later responses.
   cancelTasks: {
     prepare: [task],

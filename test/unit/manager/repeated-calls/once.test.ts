@@ -46,6 +46,16 @@ for (const [leader, failsOver] of Object.entries(LEADERS)) {
     t.equal(await countRuns(cluster, 'a'), 3, 'the next call is a new retry');
   });
 
+  t.test(`a rerun makes one copy, even if the copy fails at once, with ${leader}`, async (t) => {
+    const cluster = await open(['a']);
+    const repeat = await cluster.loseResponse('rerunTask', () => cluster.client.rerun('a'));
+    await cluster.elapse(1000);
+    if (failsOver) await cluster.failOver();
+
+    t.match(await repeat(), { existing: true });
+    t.equal(cluster.state.counts.failed + cluster.state.tasks.size, 2);
+  });
+
   t.test(`a bulk retry gives each task one more run, with ${leader}`, async (t) => {
     const cluster = await open(['a', 'b']);
     const send = () => cluster.client.retryTasks({ state: 'failed' });
@@ -205,3 +215,15 @@ t.test('the oldest calls are forgotten by their age and by their number', async 
     [1, 2, 3, 4],
   );
 });
+
+t.test(
+  'a rerun whose task is deleted before the repeat does not claim that nothing has run',
+  async (t) => {
+    const cluster = await open(['a']);
+    const repeat = await cluster.loseResponse('rerunTask', () =>
+      cluster.client.rerun('a', { id: 'copy' }),
+    );
+    await cluster.call('deleteTask', { params: { id: 'a' } });
+    await t.rejects(repeat(), { code: 'outcomeUnknown', taskId: 'copy' });
+  },
+);

@@ -32,6 +32,7 @@ import { findRecordedCall, identifyCall } from '../repeated-calls.js';
 import { listOrRetryDependents } from '../workflows/cascades.js';
 import { taskFilter } from './filter.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list.js';
+import { rerunTask } from './rerun.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
 import { createWaitTest, endsWait, readTaskView, toTaskView } from './view.js';
@@ -76,6 +77,8 @@ function submitHandlers({ replica, config, clock, random }: HandlersOptions) {
       if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
       return { results };
     },
+
+    rerunTask: ({ params, body }, { caller }) => rerunTask(submitDeps, params.id, body.id, caller),
   });
 }
 

@@ -60,6 +60,7 @@ t.test(
         resume: {},
         submitWorkflow: { tasks: [{ ...TASK, id: 'a' }] },
         signalTask: { name: 'go' },
+        rerunTask: {},
         wakeTask: { name: 'go' },
         pollWaits: { add: [{ key: 0, taskId: 't1' }] },
         updateTask: { priority: 1 },

@@ -86,6 +86,10 @@ const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (
     input: { ...named('a'), body: { priority: 1 } },
     event: 'updateTask task.changed a',
   },
+  rerunTask: {
+    input: { ...named('done'), body: { id: 'copy' } },
+    event: 'submit task.pending copy',
+  },
   deleteTask: { input: named('old'), event: 'deleteTask task.removed old' },
   purgeTasks: { input: { body: { olderThan: 0 } }, event: 'purge cluster.changed ' },
   updateSettings: {
@@ -232,6 +236,12 @@ t.test('each route that changes something is recorded with its caller', async (t
   const item = { taskId: 'z', epoch: 1, state: 'running', progress: null, write };
   await sim.wait(sim.report(leader, 'n3', session, [item]));
 
+  // A finished task for the rerun. No node matches it, so its copy stays pending.
+  await sim.wait(
+    sim.submit(leader, { id: 'done', constraints: [{ label: 'absent', operator: 'exists' }] }),
+  );
+  await sim.wait(sim.call(leader, 'cancelTask', { ...named('done'), body: {} }));
+
   // The nodes, volumes, CA and backup that the operations need.
   await sim.wait(sim.register(leader, 'n1'));
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
@@ -282,10 +292,10 @@ t.test('each route that changes something is recorded with its caller', async (t
       EVENT_TYPES.includes(type) && EVENT_ACTIONS.includes(action),
       `${action} ${type} is a valid filter`,
     );
-  // Each operation has one event, except for submitTask, submitTasks and submitWorkflow.
+  // Each operation has one event, except for submitTask, submitTasks, submitWorkflow and rerunTask.
   t.equal(
     events.filter(({ kind, action }) => kind !== 'node' || !action.endsWith('Volume')).length,
-    Object.keys(operations).length - 3,
+    Object.keys(operations).length - 4,
     'everything except submits is in the event log by people',
   );
 

@@ -1,0 +1,23 @@
+import type { Command } from 'commander';
+import { printResult, printStderr } from '../../terminal/output.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { parseId } from '../lib/flags/parse.js';
+
+export const command = (): Command =>
+  createClusterCommand(
+    'rerun',
+    'The new task has the same input and options, and starts from the beginning. The command prints its id.',
+  )
+    .argument('<task>', 'the finished task')
+    .option(
+      '--id <id>',
+      'the id of the new task. If you repeat the command with the same id, the task runs only once',
+    )
+    .action(async (task: string, flags: ClusterFlags & { readonly id?: string }) => {
+      const taskId = parseId(task, 'task');
+      const options = flags.id === undefined ? {} : { id: parseId(flags.id, 'task') };
+
+      const copy = await withClient(flags, (client) => client.rerun(taskId, options));
+      if (copy.existing) printStderr(`task ${copy.id} was submitted before, and is not run again`);
+      printResult(flags, copy, copy.id);
+    });

@@ -1,0 +1,33 @@
+import { v7 } from 'uuid';
+import type { SubmitResult } from '../../protocol/schemas/tasks.js';
+import { uuidBytes } from '../../shared/random.js';
+import { type Caller, isRejectedRepeat } from '../caller.js';
+import { withTaskId } from '../errors.js';
+import { unwrapSubmit } from './refused-repeat.js';
+
+/** The client chooses the id of the copy, so that its own retries create only one task. */
+export async function rerun(
+  caller: Caller,
+  id: string,
+  givenCopyId?: string,
+): Promise<SubmitResult> {
+  const { clock, random } = caller.context;
+  const copyId =
+    givenCopyId ?? v7({ msecs: Math.floor(clock.wallMs()), random: uuidBytes(random) });
+
+  try {
+    return await send(caller, id, copyId);
+  } catch (error) {
+    throw withTaskId(error, copyId);
+  }
+}
+
+async function send(caller: Caller, id: string, copyId: string): Promise<SubmitResult> {
+  const result = await caller.execute('rerunTask', { params: { id }, body: { id: copyId } });
+
+  // A try without a response has created the copy, which has failed or was cancelled since.
+  if (result.kind === 'rejected' && isRejectedRepeat(result, 'taskFinished'))
+    return { id: copyId, state: null, existing: true, revision: 0, error: null };
+
+  return unwrapSubmit(`task ${copyId}`, result);
+}

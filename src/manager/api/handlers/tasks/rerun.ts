@@ -1,0 +1,127 @@
+/**
+ * Runs a finished task again as a new task. The copy (model/tasks/copy.ts) is an ordinary submit of
+ * the caller, so it needs the caller's rights, and its id makes the call safe to repeat.
+ */
+
+import { findMissingDependency } from '../../../../cluster/commands/tasks/retry-checks.js';
+import { isSame } from '../../../../cluster/queries/services/services.js';
+import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.js';
+import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
+import { listSecretIds } from '../../../../model/secret.js';
+import { MANAGERS_VARIABLE } from '../../../../model/services/managers-variable.js';
+import { FINISHED, type Run, type Task } from '../../../../model/task.js';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../../model/tasks/attempts.js';
+import { copyOptions, copyRunOptions } from '../../../../model/tasks/copy.js';
+import { shell } from '../../../../model/text/shell.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { SubmitResult, TaskRequest } from '../../../../protocol/schemas/tasks.js';
+import type { Replica } from '../../../replica/replica.js';
+import { type Caller, redactFor } from '../../../shared/roles.js';
+import type { SubmitDeps } from '../../../tasks/spec.js';
+import { requireTask } from '../read-consistency.js';
+import { submitOne } from './submit.js';
+
+export async function rerunTask(
+  deps: SubmitDeps,
+  id: string,
+  givenCopyId: string | undefined,
+  caller: Caller | null,
+): Promise<SubmitResult> {
+  const { replica } = deps;
+  const copyId = givenCopyId === undefined ? deps.ids.next() : taskId(givenCopyId);
+  if (copyId === id)
+    throw fieldError(['id'], 'it is the id of the task itself: give the copy a new id');
+
+  await replica.read();
+  const task = requireTask(replica, id, caller);
+  const obstacle = findObstacle(task);
+  if (obstacle !== null)
+    throw new QuorateError('invalidRequest', `task ${id} cannot be rerun, because ${obstacle}`);
+
+  const view = taskView(replica.readTexts(task), replica.readPayload);
+  requireReadableEnv(view, caller);
+
+  // A repeated call must find its copy, even if the task has been retried or its key taken since.
+  const isRepeat = findTask(replica.state, copyId, replica.finished) !== null;
+  if (!isRepeat) requireReady(replica, task);
+
+  return submitOne(deps, toRequest(task, view, copyId), caller);
+}
+
+/** Says why a copy of this task could not do what the task did, or returns null. */
+function findObstacle(task: Task): string | null {
+  const { kind, serviceId, scheduleId } = task.options;
+  const workflowId = task.own.links?.parent;
+
+  if (kind === 'workflow') return 'it is a workflow or array: retry it, or submit it again';
+  if (workflowId !== undefined)
+    return `it is a member of the workflow ${workflowId}: retry it, or submit a new task`;
+  if (kind !== 'job' || serviceId !== null) return 'it belongs to a service or a volume';
+  if (needsSchedule(task))
+    return `it needs what only the runs of its schedule get, such as secrets: use ${shell`quorate schedules run ${scheduleId}`}`;
+  return null;
+}
+
+/** No submit gets an application's secrets, network and registry logins, or the managers' addresses. */
+function needsSchedule({ run, options }: Task): boolean {
+  if (listSecretIds(options).length > 0) return true;
+  if (run.type === 'handler' || options.scheduleId === '') return false;
+  return options.application !== '' || JSON.stringify(run).includes(MANAGERS_VARIABLE);
+}
+
+function toRequest({ options }: Task, view: TaskSnapshot, id: TaskId): TaskRequest {
+  const { maxLostAttempts: _, ...copied } = copyOptions(view);
+  // With `maxAttempts: 1`, a request that names `maxLostAttempts` gives up running at most once.
+  const isAtMostOnce =
+    options.maxAttempts === 1 && (options.explicitMask & EXPLICIT_LOST_ATTEMPTS) === 0;
+
+  return {
+    ...copied,
+    ...(!isAtMostOnce && { maxLostAttempts: options.maxLostAttempts }),
+    // The copy needs the results of the same dependencies.
+    ...(view.dependsOn && { dependsOn: view.dependsOn }),
+    id,
+    run: toRun(view.run as Run),
+  } as TaskRequest;
+}
+
+function toRun(run: Run): object {
+  if (run.type === 'handler') return run;
+  const what = run.type === 'exec' ? { argv: run.argv } : { image: run.image };
+  return { type: run.type, ...what, ...copyRunOptions(run) };
+}
+
+/** The caller will be the submitter of the copy, and a submitter can read all of a task. */
+function requireReadableEnv(view: TaskSnapshot, caller: Caller | null): void {
+  if (!isSame(redactFor(caller, view).run, view.run))
+    throw new QuorateError(
+      'permissionDenied',
+      `task ${view.id} has values in env that only its submitter and admins may read: rerun it with one of their tokens`,
+    );
+}
+
+function requireReady({ state, finished: lookup }: Replica, task: Task): void {
+  const { id, status, own } = task;
+  if (!FINISHED.has(status.state))
+    throw new QuorateError(
+      'taskNotFinished',
+      `task ${id} is ${status.state}, and only a finished task can be rerun: wait for it, or cancel it first`,
+    );
+
+  const dependency = findMissingDependency({ state, lookup }, task);
+  if (dependency !== null)
+    throw new QuorateError(
+      'dependencyNotFound',
+      `task ${id} cannot be rerun, because its dependency ${dependency} is no longer kept: submit a new task`,
+    );
+
+  // The submit checks this too, but only for a copy that has the key, which one with a `ttl` has not.
+  const holder =
+    own.unique && state.uniqueKeys.getHolder(scopedKey(task, own.unique.key), state.nowMs);
+  if (holder !== null && holder.retained === null)
+    throw new QuorateError(
+      'uniqueConflict',
+      `task ${id} cannot be rerun now, because the unfinished task ${holder.taskId} has its unique key: wait for that task, or cancel it`,
+    );
+}

@@ -1,0 +1,46 @@
+/* The rule for the copy of a task, which `rerun` and the dashboard's "Edit and run again" submit. */
+
+import { lacking, type Rows } from '../options/option.js';
+import { ROWS_BY_RUN_TYPE } from '../options/run.js';
+import { REQUEST_ROWS } from '../options/task.js';
+import type { Run, TaskSpecOptions, Unique } from '../task.js';
+
+type Options = Record<string, unknown>;
+type TaskView = Pick<TaskSpecOptions, 'labels' | 'unique'> & { readonly scheduleId?: string };
+
+/** The options of a copy, as a request gives them. The copy has no dates and no delay. */
+export function copyOptions(task: TaskView): Options & { readonly unique?: Pick<Unique, 'key'> } {
+  // The copy is not a run of the schedule, so it does not get the schedule's label.
+  const labels = { ...task.labels };
+  if (task.scheduleId !== undefined) delete labels['schedule'];
+
+  const unique = copyUnique(task.unique);
+  return pickOptions(lacking(REQUEST_ROWS, 'time'), { ...task, labels, unique, delay: 0 });
+}
+
+/** The options in the `run` of a copied program or container, such as `env`. */
+export const copyRunOptions = (run: Exclude<Run, { readonly type: 'handler' }>): Options =>
+  pickOptions(ROWS_BY_RUN_TYPE[run.type], run);
+
+/**
+ * A copy keeps its key, so that it does not run beside another task with that key. But a conflict
+ * must always be an error: `ignore` would drop the copy, and `replace` or `coalesce` would cancel a
+ * newer task in favour of old input. A key with a `ttl` is left out, because the original task
+ * still holds that key after its end, in order to keep out just such a duplicate.
+ */
+function copyUnique(unique: Unique | null): Pick<Unique, 'key'> | null {
+  return unique === null || unique.ttl > 0 ? null : { key: unique.key };
+}
+
+/** An option at its default is left out, unless a queue could then replace it with another default. */
+function pickOptions(rows: Rows, view: object): Options {
+  const options: Options = {};
+  for (const [name, value] of Object.entries(view)) {
+    const row = rows[name];
+    if (row === undefined) continue;
+
+    const isDefault = JSON.stringify(value) === JSON.stringify(row.default);
+    if (!isDefault || row.traits.includes('queueDefault')) options[name] = value;
+  }
+  return options;
+}

@@ -397,7 +397,8 @@ class Engine implements Storage {
 
   /**
    * The files come first, because LevelDB may abort on a damaged file. Intact files are not enough:
-   * if a compaction has copied a damaged record, only the record's own checksum shows that.
+   * if a record was damaged after its table's check, and then copied by a compaction, only the
+   * record's own checksum shows that.
    */
   async *#verifyRange(deferral: Deferral, { gte, lt }: KeyRange): AsyncGenerator<void> {
     yield* deferral.verifyFiles();

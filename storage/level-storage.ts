@@ -243,6 +243,7 @@ async function openChecked(
   await deferral.begin();
   try {
     const database = await openDatabase(directory, options, { createIfMissing: false });
+    deferral.removeOldLinks();
     return { database, droppedTail, deferral };
   } catch (error) {
     // Otherwise, a process that keeps trying the lock would use up the quick starts.

@@ -12,6 +12,7 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { isRecordIntact } from '../record.js';
 import { correctBit, type Handle, type KeyVersion, parseInternalKey } from './bytes.js';
+import { parseLinkName } from './links.js';
 import {
   type Manifest,
   parseBatch,
@@ -99,6 +100,30 @@ export class DamagedDatabase {
     }
 
     for (const version of this.#rescued) visit(version, () => version.value as Buffer);
+    this.#checkCompactedTables(listed);
+  }
+
+  /**
+   * A compaction may have dropped records of a damaged table, which only the link to the old
+   * table shows. The old records are not visited, because they may have been deleted since.
+   */
+  #checkCompactedTables(listed: readonly string[]): void {
+    for (const name of this.#names) {
+      const table = parseLinkName(name);
+      if (table === null || listed.includes(table)) continue;
+      const file = this.#read(name);
+      const damage = findBlockDamage(file);
+      if (damage === null) continue;
+
+      const blocks = Array.from(readBlocks(file), (block) =>
+        'versions' in block ? block.versions : [],
+      );
+      this.findings.push(`${table}, which LevelDB has compacted: ${damage}`);
+      this.lostRanges.push({
+        from: blocks[0]?.[0]?.key ?? ALL_KEYS.from,
+        to: blocks.at(-1)?.at(-1)?.key ?? ALL_KEYS.to,
+      });
+    }
   }
 
   /**

@@ -6,11 +6,13 @@
  * `FLIPS` to flip other bits, or more.
  */
 
+import assert from 'node:assert/strict';
 import {
   cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
+  readdirSync,
   readFileSync,
   rmSync,
   statSync,
@@ -28,9 +30,11 @@ import {
 } from '../../../storage/deferred-tables.js';
 import { logKey, stateKey } from '../../../storage/keys.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
+import { parseLinkName } from '../../../storage/leveldb/links.js';
 import type { TableInfo } from '../../../storage/leveldb/log.js';
 import { finish } from '../../../storage/read.js';
 import { encodeRecord } from '../../../storage/record.js';
+import { readRemains } from '../../../storage/salvage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { FOOTER_BYTES, flip } from '../../support/storage/bit-rot.js';
@@ -114,6 +118,30 @@ function hideNewestRecord(directory: string): void {
   const file = listPayloadTables(directory).at(-1) as string;
   flip(file, readFileSync(file).indexOf(REPLACED_KEY) + REPLACED_KEY.length - 1, 6);
 }
+
+/** Flips the bit that makes the newest record a deletion, so all records that remain are intact. */
+function turnNewestRecordIntoDeletion(directory: string): void {
+  const file = listPayloadTables(directory).at(-1) as string;
+  flip(file, readFileSync(file).indexOf(REPLACED_KEY) + REPLACED_KEY.length, 0);
+}
+
+/** Opens the directory, and lets LevelDB replace all tables of payloads before they are checked. */
+async function openAndCompact(directory: string): Promise<Storage> {
+  const before = listPayloadTables(directory);
+  const storage = await open(directory);
+  await storage.write(
+    batch({
+      state: ['i/0000', 'i/1199'].map((key) => ({ key, value: null })),
+      applied: meta(5, 1),
+    }),
+  );
+  await storage.compactor.run();
+  assert.deepEqual(before.filter(existsSync), []);
+  return storage;
+}
+
+const listLinks = (directory: string): string[] =>
+  readdirSync(join(directory, 'db')).filter((name) => parseLinkName(name) !== null);
 
 /** Opens and closes the directory, and returns whether the start has deferred anything. */
 async function startBriefly(directory: string): Promise<boolean> {
@@ -215,12 +243,7 @@ t.test('a snapshot that would lack a record never reaches its end', async (t) =>
   const chunkCount = (await chunksOf(await intact.openSnapshot())).length;
   await intact.close();
 
-  // The flipped bit turns the newest record into a deletion, so all records that remain are intact.
-  const file = listPayloadTables(directory).at(-1) as string;
-  const table = readFileSync(file);
-  const typeOffset = table.indexOf(REPLACED_KEY) + REPLACED_KEY.length;
-  flip(file, typeOffset, 0);
-
+  turnNewestRecordIntoDeletion(directory);
   const storage = await open(directory);
   const snapshot = await storage.openSnapshot();
   const drain = async (items: AsyncIterable<unknown>) => {
@@ -237,21 +260,75 @@ t.test('a snapshot that would lack a record never reaches its end', async (t) =>
 t.test('damage that a compaction has copied into an intact table is found', async (t) => {
   const directory = copySpecimen();
   damageValue(directory);
-  const before = listPayloadTables(directory);
+  const storage = await openAndCompact(directory);
 
-  // The compaction runs after the start, so the check also meets tables that are gone.
+  await t.rejects(runCheck(storage), { ...DAMAGED, message: /table file .* its checksum/ });
+  await storage.close();
+});
+
+t.test('damage that an earlier process has compacted into an intact table is found', async (t) => {
+  const directory = copySpecimen();
+  damageValue(directory);
+  await withLevel(directory, async (database) => {
+    for (const key of ['i/0000', 'i/1199']) await database.del(stateKey(1, key));
+  });
+  await compact(directory);
+
   const storage = await open(directory);
-  await storage.write(
-    batch({
-      entries: run(6, 6, 1),
-      state: ['i/0000', 'i/1199'].map((key) => ({ key, value: null })),
-      applied: meta(6, 1),
-    }),
-  );
-  await storage.compactor.run();
-  t.same(before.filter(existsSync), []);
-
   await t.rejects(runCheck(storage), { ...DAMAGED, message: /state record "i\/0700"/ });
+  await storage.close();
+});
+
+t.test('a record that a compaction has dropped is not taken for absent', async (t) => {
+  const directory = copySpecimen();
+  turnNewestRecordIntoDeletion(directory);
+  const storage = await openAndCompact(directory);
+
+  t.throws(() => storage.getState(REPLACED_KEY), DAMAGED);
+  await t.rejects(runCheck(storage), DAMAGED);
+  await storage.close();
+  await expectRepair(t, directory, /table file .* compacted/);
+});
+
+t.test('the next start finds a dropped record if the process ends before its check', async (t) => {
+  const directory = copySpecimen();
+  turnNewestRecordIntoDeletion(directory);
+  await (await openAndCompact(directory)).close();
+
+  const alone = { bootstrap: { ...OPTIONS.bootstrap, voters: [serverId(1)] } };
+  for (const _ of ['once', 'again']) await t.rejects(open(directory, alone), DAMAGED);
+  const remains = readRemains(directory);
+  t.ok(remains.hasLostRecords({ gte: REPLACED_KEY, lt: 'i/0501' }), 'a salvage reports the loss');
+  await expectRepair(t, directory, /table file .* compacted/);
+});
+
+t.test('the link of an intact table that was compacted lets the next start go on', async (t) => {
+  const directory = copySpecimen();
+  await (await openAndCompact(directory)).close();
+  const oldLinks = listLinks(directory);
+  t.not(oldLinks.length, 0);
+
+  const storage = await open(directory);
+  t.equal(storage.recovered.damage, null);
+  t.same(
+    listLinks(directory).filter((link) => oldLinks.includes(link)),
+    [],
+  );
+  await storage.close();
+});
+
+t.test('links do not pile up, and none is left after the check', async (t) => {
+  const directory = copySpecimen();
+  await startBriefly(directory);
+
+  const storage = await open(directory);
+  const links = listLinks(directory);
+  t.equal(links.length, listPayloadTables(directory).length);
+  await t.rejects(open(directory), { code: 'storageLocked' });
+  t.same(listLinks(directory), links, 'a second process leaves the links as they were');
+
+  await Promise.all([runCheck(storage), runCheck(storage)]);
+  t.same(listLinks(directory), []);
   await storage.close();
 });
 

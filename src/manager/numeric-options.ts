@@ -70,15 +70,17 @@ export function parseTimingAndLimits(options: Flags): { timing: Timing; limits: 
   return { timing, limits };
 }
 
-function parseNumbers<Name extends string>(
+function parseNumbers<Values extends Record<string, number | null>>(
   options: Flags,
-  defaults: Record<Name, number>,
-  bounds: Record<Name, Bounds>,
-): Record<Name, number> {
-  const values: Record<Name, number> = { ...defaults };
-  for (const name of Object.keys(bounds) as Name[])
-    values[name] = parseNumber(options, name, bounds[name]) ?? defaults[name];
-  return values;
+  defaults: Values,
+  bounds: Record<keyof Values, Bounds>,
+): Values {
+  const values: Record<string, number | null> = { ...defaults };
+  for (const [name, range] of Object.entries<Bounds>(bounds)) {
+    const given = parseNumber(options, name, range);
+    if (given !== null) values[name] = given;
+  }
+  return values as Values;
 }
 
 /** Parses the flag for the setting `name`. Returns null if that flag was not given. */

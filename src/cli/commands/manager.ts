@@ -3,6 +3,7 @@ import { Command, Option } from 'commander';
 import type { ManagerOptions } from '../../manager/options.js';
 import {
   DEFAULT_LIMITS,
+  DEFAULT_TASK_RETENTION_MS,
   DEFAULT_TIMING,
   formatDurationFlag,
   toFlag,
@@ -50,7 +51,8 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   maxFinishedTasks: 'the maximum number of finished tasks to keep',
   maxReserveBytes:
     'the maximum size of the reserve file, whose space is freed when the disk is full. The file grows with the data, from 32 MiB to 1 % of the disk; 0 for no reserve file',
-  taskRetentionMs: 'how long finished tasks are kept, unless their queue has a retention',
+  taskRetentionMs:
+    'how long finished tasks are kept, unless their queue has a retention. Without this flag, failed jobs and workflows are kept until you retry or delete them',
   retryWindowMs:
     'how long clients may repeat a submit. Finished tasks are kept for at least this long',
   lostNodeRetentionMs: 'how long lost nodes are listed',
@@ -158,7 +160,11 @@ export function createCommand(): Command {
 }
 
 function addTuningOptions(manager: Command): void {
-  const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
+  const defaults: Record<string, number> = {
+    ...DEFAULT_TIMING,
+    ...DEFAULT_LIMITS,
+    taskRetentionMs: DEFAULT_TASK_RETENTION_MS,
+  };
   for (const [name, description] of Object.entries(TUNING)) {
     const isDuration = name.endsWith('Ms');
     const value = defaults[name] as number;

@@ -1,9 +1,15 @@
 import type { ServerId } from '../../../raft/ids.js';
-import { formatDurationFlag, type ManagerSettings, toFlag } from './config.js';
+import {
+  DEFAULT_TASK_RETENTION_MS,
+  formatDurationFlag,
+  type ManagerSettings,
+  toFlag,
+} from './config.js';
 
 /** The flags that decide what the whole cluster keeps or allows. 0 means that a flag is absent. */
 export const getClusterFlags = ({ limits, tokens, backups }: ManagerSettings) => ({
-  taskRetentionMs: limits.taskRetentionMs,
+  taskRetentionMs: limits.taskRetentionMs ?? DEFAULT_TASK_RETENTION_MS,
+  keepsFailures: Number(limits.taskRetentionMs === null),
   maxFinishedTasks: limits.maxFinishedTasks,
   retryWindowMs: limits.retryWindowMs,
   tokens: Number(tokens === true),
@@ -32,6 +38,7 @@ const LARGEST = 'the largest applies';
 /** What happens while the managers differ in a flag. Each text ends the warning below. */
 const CONSEQUENCES: Record<ClusterFlag, string> = {
   taskRetentionMs: LARGEST,
+  keepsFailures: 'failed tasks do not expire',
   maxFinishedTasks: LARGEST,
   retryWindowMs: LARGEST,
   tokens: 'a manager that runs without this flag accepts requests that have no token',
@@ -42,7 +49,7 @@ const CONSEQUENCES: Record<ClusterFlag, string> = {
 
 /** Describes each flag whose value differs between the managers. */
 export function findDifferences(managers: readonly ManagerFlags[]) {
-  return (Object.keys(CONSEQUENCES) as ClusterFlag[]).flatMap((flag) => {
+  const differences = (Object.keys(CONSEQUENCES) as ClusterFlag[]).flatMap((flag) => {
     const known = managers.flatMap(({ name, flags }) => {
       const value = flags?.[flag];
       // A manager without backups is reported once, for `--backup-every`.
@@ -50,14 +57,18 @@ export function findDifferences(managers: readonly ManagerFlags[]) {
     });
     if (new Set(known.map(({ value }) => value)).size < 2) return [];
     const values = known.map(({ name, value }) => `${name}: ${formatValue(flag, value)}`);
+    const shown = toFlag(flag === 'keepsFailures' ? 'taskRetentionMs' : flag);
     return {
-      flag: toFlag(flag),
-      text: `The managers differ in ${toFlag(flag)} (${values.join(', ')}): restart them with the same value. Until then, ${CONSEQUENCES[flag]}.`,
+      flag: shown,
+      text: `The managers differ in ${shown} (${values.join(', ')}): restart them with the same value. Until then, ${CONSEQUENCES[flag]}.`,
     };
   });
+  // Two rows describe `--task-retention`, and one warning about a flag is enough.
+  return differences.filter(({ flag }, index) => flag !== differences[index - 1]?.flag);
 }
 
 function formatValue(flag: ClusterFlag, value: number): string {
+  if (flag === 'keepsFailures') return value === 0 ? 'set' : 'not set';
   if (flag === 'tokens') return value === 0 ? 'off' : 'on';
   if (flag === 'backupEveryMs' && value === 0) return 'off';
   return flag.endsWith('Ms') ? formatDurationFlag(value) : String(value);

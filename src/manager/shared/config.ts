@@ -101,6 +101,8 @@ export const DEFAULT_TIMING = {
 };
 export type Timing = Readonly<typeof DEFAULT_TIMING>;
 
+export const DEFAULT_TASK_RETENTION_MS = 7 * 86_400_000;
+
 export const DEFAULT_LIMITS = {
   maxTaskBytes: 1 << 20,
   maxBodyBytes: 32 << 20,
@@ -110,7 +112,8 @@ export const DEFAULT_LIMITS = {
   maxConnections: 20_000,
   maxWorkers: 10_000,
   maxFinishedTasks: 1_000_000,
-  taskRetentionMs: 7 * 86_400_000,
+  /** With null, failed jobs and workflows are kept, and other tasks have the default retention. */
+  taskRetentionMs: null as number | null,
   /** How long results and ids are kept for callers that wait or retry, whatever the retention. */
   retryWindowMs: DEFAULT_RETRY_WINDOW_MS,
   /** How long a lost node is kept. */

@@ -121,7 +121,10 @@ const retention = (outcome: string) =>
   option(gracePeriod('36500d'), {
     default: null,
     description: `How long ${outcome} tasks are kept`,
-    defaultText: "the managers' retention",
+    defaultText:
+      outcome === 'failed'
+        ? "the managers' retention if they set one, or else no limit"
+        : "the managers' retention",
   });
 const RETENTION_ROWS = {
   succeeded: retention('succeeded'),

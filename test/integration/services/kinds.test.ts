@@ -2,6 +2,7 @@
  * A task is of one kind, such as a job, a workflow or an instance of a service. The limits, lists
  * and figures of queues count only jobs.
  */
+import { DEFAULT_TASK_RETENTION_MS } from '../../../src/manager/shared/config.js';
 import t from '../../support/exact-tap.js';
 import { checkInvariants } from '../../support/invariants/state.js';
 import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
@@ -249,7 +250,8 @@ t.test('a short retention and a purge delete only jobs', async (t) => {
 
 t.test('a workflow is kept for the longest retention among the queues of its jobs', async (t) => {
   const { cluster, elapseAndCheck, end, setQueue } = await open();
-  const { taskRetentionMs } = cluster.sim.leader.config.limits;
+  const taskRetentionMs =
+    cluster.sim.leader.config.limits.taskRetentionMs ?? DEFAULT_TASK_RETENTION_MS;
   await setQueue('archive', { retention: { failed: 2 * taskRetentionMs } });
   const tasks = [
     { id: 'a', run },

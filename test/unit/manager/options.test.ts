@@ -12,6 +12,7 @@ import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/o
 import {
   ConfigError,
   DEFAULT_LIMITS,
+  DEFAULT_TASK_RETENTION_MS,
   DEFAULT_TIMING,
   toFlag,
 } from '../../../src/manager/shared/config.js';
@@ -236,7 +237,9 @@ t.test('every duration flag has no unit in its name, and takes one in its value'
     [],
   );
 
-  for (const [name, ms] of Object.entries({ ...DEFAULT_TIMING, ...DEFAULT_LIMITS })) {
+  const taskRetentionMs = DEFAULT_TASK_RETENTION_MS;
+  const defaults = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS, taskRetentionMs };
+  for (const [name, ms] of Object.entries(defaults)) {
     if (!name.endsWith('Ms')) continue;
     // Twice the default, in seconds.
     manager.parseOptions([toFlag(name), `${ms / 500}s`]);

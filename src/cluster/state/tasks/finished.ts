@@ -50,10 +50,10 @@ import {
   type PackSummary,
   sealSummary,
   toPackSummary,
+  UNTIL_UNDONE,
 } from './pack-header.js';
 
-/** The `heldUntil` of a task whose undoing is outstanding. Only a retry or a delete removes it. */
-export const UNTIL_UNDONE: ClusterTime = Number.MAX_SAFE_INTEGER;
+export { UNTIL_UNDONE };
 
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */

@@ -20,7 +20,7 @@ export interface PackSummary {
   readonly fromMs: ClusterTime;
   untilMs: ClusterTime;
   /** Empty once the pack is deleted. */
-  groups: readonly SlotGroup[];
+  groups: readonly CountedGroup[];
   /** Hashes of the handlers, unique keys, labels and root causes that occur or occurred. */
   hashes: readonly number[] | Uint32Array;
   /** The short hashes of the tasks' groups and nodes, joined. Null if they are unknown. */
@@ -38,6 +38,14 @@ export interface SlotGroup {
   /** None of these slots expires before this time. */
   heldUntil: ClusterTime;
 }
+
+interface CountedGroup extends SlotGroup {
+  /** The number of these slots, without those that are held `UNTIL_UNDONE`. */
+  removable: number;
+}
+
+/** The `heldUntil` of a task whose undoing is outstanding. Only a retry or a delete removes it. */
+export const UNTIL_UNDONE: ClusterTime = Number.MAX_SAFE_INTEGER;
 
 /** Whether the pack may lead to a task in this state. A retried task can be in any state by now. */
 export const hasState = ({ groups }: PackSummary, state: TaskState): boolean =>
@@ -120,6 +128,7 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
     if (group.state !== state || group.queue !== header.queues[offset]) continue;
     if (group.kind !== header.kinds[offset]) continue;
     group.heldUntil = Math.min(group.heldUntil, header.heldUntil[offset] as ClusterTime);
+    if (header.heldUntil[offset] !== UNTIL_UNDONE) group.removable++;
     return;
   }
 
@@ -128,12 +137,13 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
 }
 
 /** One slot, as a group of its own. */
-export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
+export const getSlot = (header: FinishedHeader, offset: number): CountedGroup => ({
   kind: header.kinds[offset] as TaskKind,
   queue: header.queues[offset] as string,
   state: header.states[offset] as SlotState,
   finishedAt: header.finishedAt[offset] as ClusterTime,
   heldUntil: header.heldUntil[offset] as ClusterTime,
+  removable: header.heldUntil[offset] === UNTIL_UNDONE ? 0 : 1,
 });
 
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */

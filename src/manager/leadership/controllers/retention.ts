@@ -6,6 +6,10 @@
  * - Count: There are more than `maxFinishedTasks`, and the task's queue has more than its share.
  * - Age: The task is older than the retention of its queue.
  *
+ * Unless somebody has set a retention for them, failed jobs and workflows do not expire by age
+ * (kept-failures.ts). The old ones may fill a tenth of `maxFinishedTasks`, and beyond that the queue
+ * with the most loses its oldest. When the heap is full, a tenth's worth of failures goes last.
+ *
  * The first two reasons can begin to apply only at the start of a pass, while the oldest tasks
  * still lie ahead. Otherwise the pass would purge newer tasks in their place.
  *
@@ -14,19 +18,27 @@
  */
 import { holdsTask } from '../../../cluster/codec/records.js';
 import {
+  countKeptFailures,
+  hasKeptMembers,
+  isKeptFailure,
+} from '../../../cluster/queries/tasks/kept-failures.js';
+import {
   computeExcess,
   isOlderThan,
   MAX_PURGED_TASKS,
   selectPurge,
 } from '../../../cluster/queries/tasks/retention.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { type OutcomeCounts, sumOutcomes } from '../../../cluster/state/tasks/finished.js';
+import {
+  type OutcomeCounts,
+  type Slot,
+  sumOutcomes,
+} from '../../../cluster/state/tasks/finished.js';
 import type { SlotGroup } from '../../../cluster/state/tasks/pack-header.js';
 import { toSchedulingQueue } from '../../../model/queue.js';
 import { DEFAULT_SETTINGS } from '../../../model/settings.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { getLargest } from '../../shared/cluster-flags.js';
-import type { Limits } from '../../shared/config.js';
+import { getClusterFlags, getLargest } from '../../shared/cluster-flags.js';
 import { REPORT_TTL_MS } from '../manager-reports.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
@@ -36,7 +48,18 @@ const IDLE_INTERVAL_MS = 5000;
 /** Finished tasks are numbered from 1, in the order in which they finished. */
 const FIRST_SEQ = 1;
 
-type RetentionLimits = Pick<Limits, 'maxFinishedTasks' | 'taskRetentionMs' | 'retryWindowMs'>;
+/** The share of `maxFinishedTasks` that failures may fill after the retention has ended. */
+const KEPT_FAILURES_SHARE = 0.1;
+
+interface RetentionLimits {
+  readonly maxFinishedTasks: number;
+  readonly taskRetentionMs: number;
+  readonly retryWindowMs: number;
+  readonly keepsFailures: boolean;
+}
+
+/** Why a slot is purged, or null if it stays. `tooManyFailures` is the bound of kept failures. */
+type Reason = 'released' | 'heap' | 'count' | 'age' | 'tooManyFailures' | null;
 
 export const taskRetentionController = (context: ControllerContext): Controller =>
   new TaskRetention(context);
@@ -51,6 +74,10 @@ class TaskRetention implements Controller {
   #isFreeingHeap = false;
   /** How many tasks must still go, by queue and outcome. Null within `maxFinishedTasks`. */
   #excess: Map<string, OutcomeCounts> | null = null;
+  /** How many kept failures must still go, by queue. */
+  #failureExcess = new Map<string, OutcomeCounts>();
+  /** Whether the other kept failures stay although the index is full. */
+  #sparesFailures = false;
 
   constructor(context: ControllerContext) {
     this.#context = context;
@@ -62,16 +89,23 @@ class TaskRetention implements Controller {
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
     const mayFreeHeap = this.#isAtStart || this.#isFreeingHeap;
-    this.#isFreeingHeap = mayFreeHeap && isIndexFull(state);
+    const wasFreeingHeap = this.#isFreeingHeap;
+    this.#isFreeingHeap = mayFreeHeap && state.finished.headBytes > getMaxIndexBytes(state);
+    // For the heap, young failures were counted too, and no old one must go in their place.
+    if (wasFreeingHeap && !this.#isFreeingHeap) this.#failureExcess.clear();
     if (now.monotonic < this.#nextPassAt && !this.#isFreeingHeap) return;
     if (this.#awaitsFlags(now.monotonic) && this.#isAtStart) return;
 
     const limits = this.#getLimits();
+    if (this.#isAtStart) this.#surveyFailures(state, limits, now.cluster);
     this.#updateExcess(state, limits.maxFinishedTasks);
 
-    const isDue = (slot: SlotGroup): boolean => this.#isDue(state, slot, limits, now.cluster);
-    const countAndAccept = (slot: SlotGroup): boolean => {
-      this.#reduceExcess(slot);
+    const findReason = (slot: SlotGroup) => this.#findReason(state, slot, limits, now.cluster);
+    const isDue = (slot: SlotGroup): boolean => findReason(slot) !== null;
+    const countAndAccept = (slot: Slot): boolean => {
+      const reason = findReason(slot);
+      if (reason === 'age' && limits.keepsFailures && hasKeptMembers(state, slot)) return false;
+      reduceExcess(reason === 'tooManyFailures' ? this.#failureExcess : this.#excess, slot);
       return true;
     };
     // This selects all tasks up to the number `upTo`, and those in `seqs`: `slots` tasks in total.
@@ -110,51 +144,79 @@ class TaskRetention implements Controller {
   /** The largest limits of any manager, so that a change of leader deletes nothing early. */
   #getLimits(): RetentionLimits {
     const { host } = this.#context;
+    const own = getClusterFlags(host.config);
     const getLimit = (name: keyof RetentionLimits): number =>
-      Math.max(host.config.limits[name], getLargest(host.flags(), name));
+      Math.max(own[name], getLargest(host.flags(), name));
     return {
       maxFinishedTasks: getLimit('maxFinishedTasks'),
       taskRetentionMs: getLimit('taskRetentionMs'),
       retryWindowMs: getLimit('retryWindowMs'),
+      keepsFailures: getLimit('keepsFailures') > 0,
     };
   }
 
+  #surveyFailures(state: ClusterState, limits: RetentionLimits, nowMs: ClusterTime): void {
+    const maxFailures = Math.floor(limits.maxFinishedTasks * KEPT_FAILURES_SHARE);
+    const mayHaveTooMany = this.#isFreeingHeap || countFailed(state) > maxFailures;
+    this.#failureExcess = new Map();
+    this.#sparesFailures = false;
+    if (!limits.keepsFailures || !mayHaveTooMany) return;
+
+    const isOld = (at: ClusterTime): boolean =>
+      this.#isFreeingHeap || isOlderThan(state.clockSegments, at, limits.taskRetentionMs, nowMs);
+    const kept = countKeptFailures({ state, lookup: this.#context.host.lookup }, isOld);
+    this.#failureExcess = computeExcess(kept.byQueue, maxFailures);
+
+    // One failure keeps the summary of a whole pack in memory. If such summaries could fill the
+    // index, every new success would be purged at once.
+    const leavesRoom = kept.headBytes <= getMaxIndexBytes(state) / 2;
+    this.#sparesFailures = this.#isFreeingHeap && (leavesRoom || this.#failureExcess.size > 0);
+  }
+
   #updateExcess(state: ClusterState, maxFinishedTasks: number): void {
-    // `internal` counts the tasks that are not jobs, such as the instances of services.
-    const { byQueue, internal } = state.finished;
     if (countFinished(state) <= maxFinishedTasks) this.#excess = null;
-    else if (this.#isAtStart)
-      this.#excess = computeExcess(new Map([...byQueue, ...internal]), maxFinishedTasks);
+    else if (this.#isAtStart) {
+      // `internal` counts the tasks that are not jobs, such as the instances of services.
+      const counts = new Map([...state.finished.byQueue, ...state.finished.internal]);
+      // The failures that this pass purges anyway make room, so no success must go in their place.
+      for (const [queue, outcomes] of counts) {
+        const failed = outcomes.failed - (this.#failureExcess.get(queue)?.failed ?? 0);
+        counts.set(queue, { ...outcomes, failed });
+      }
+      this.#excess = computeExcess(counts, maxFinishedTasks);
+    }
   }
 
-  #reduceExcess(slot: SlotGroup): void {
-    const counts = this.#excess?.get(toSchedulingQueue(slot.kind, slot.queue));
-    if (counts !== undefined && holdsTask(slot.state)) counts[slot.state]--;
-  }
-
-  #isDue(
-    { clockSegments, queues }: ClusterState,
+  #findReason(
+    state: ClusterState,
     slot: SlotGroup,
-    { taskRetentionMs, retryWindowMs }: RetentionLimits,
+    { taskRetentionMs, retryWindowMs, keepsFailures }: RetentionLimits,
     nowMs: ClusterTime,
-  ): boolean {
+  ): Reason {
     const { state: outcome, finishedAt, heldUntil } = slot;
     // The task of such a slot is already gone, and only its id is reserved.
-    if (!holdsTask(outcome)) return heldUntil <= nowMs;
-    if (this.#isFreeingHeap) return true;
-
-    // Keep tasks within the retry window: a caller may repeat its submit, or fetch the result.
-    if (!isOlderThan(clockSegments, finishedAt, retryWindowMs, nowMs)) return false;
+    if (!holdsTask(outcome)) return heldUntil <= nowMs ? 'released' : null;
 
     const queue = toSchedulingQueue(slot.kind, slot.queue);
-    const excessCount = this.#excess?.get(queue)?.[outcome] ?? 0;
-    if (excessCount > 0) return true;
+    const isKept = keepsFailures && isKeptFailure(state, slot);
+    const isSurplus = isKept && (this.#failureExcess.get(queue)?.failed ?? 0) > 0;
+    if (this.#isFreeingHeap) {
+      if (isSurplus) return 'tooManyFailures';
+      return isKept && this.#sparesFailures ? null : 'heap';
+    }
 
-    const retentionMs = queues.byName.get(queue)?.settings.retention[outcome] ?? taskRetentionMs;
-    return (
-      isOlderThan(clockSegments, finishedAt, retentionMs, nowMs) &&
-      isOlderThan(clockSegments, heldUntil, retryWindowMs, nowMs)
-    );
+    // Keep tasks within the retry window: a caller may repeat its submit, or fetch the result.
+    const isOlder = (time: ClusterTime, ageMs: number): boolean =>
+      isOlderThan(state.clockSegments, time, ageMs, nowMs);
+    if (!isOlder(finishedAt, retryWindowMs)) return null;
+
+    if (isSurplus && isOlder(finishedAt, taskRetentionMs)) return 'tooManyFailures';
+    if ((this.#excess?.get(queue)?.[outcome] ?? 0) > 0) return 'count';
+    if (isKept) return null;
+
+    const { byName } = state.queues;
+    const retentionMs = byName.get(queue)?.settings.retention[outcome] ?? taskRetentionMs;
+    return isOlder(finishedAt, retentionMs) && isOlder(heldUntil, retryWindowMs) ? 'age' : null;
   }
 
   #endPass(nowMs: MonotonicTime): void {
@@ -164,12 +226,22 @@ class TaskRetention implements Controller {
   }
 }
 
-/** Whether the index of finished tasks takes too much of the heap. */
-function isIndexFull({ finished, settings }: ClusterState): boolean {
+function reduceExcess(excess: Map<string, OutcomeCounts> | null, slot: SlotGroup): void {
+  const counts = excess?.get(toSchedulingQueue(slot.kind, slot.queue));
+  if (counts !== undefined && holdsTask(slot.state)) counts[slot.state]--;
+}
+
+/** How much of the heap the index of finished tasks may take. */
+function getMaxIndexBytes({ settings }: ClusterState): number {
   // Lowering `maxStateBytes` below its default must never delete tasks.
   const maxStateBytes = Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes);
-  const capacityBytes = settings.heapCapacityBytes ?? maxStateBytes;
-  return finished.headBytes > capacityBytes / 2;
+  return (settings.heapCapacityBytes ?? maxStateBytes) / 2;
+}
+
+function countFailed({ counts, finished }: ClusterState): number {
+  let count = counts.failed;
+  for (const { failed } of finished.internal.values()) count += failed;
+  return count;
 }
 
 /** The limit on finished tasks protects the disk, so it counts all kinds. */

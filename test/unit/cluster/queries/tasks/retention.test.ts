@@ -11,7 +11,16 @@
 import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
 import { findTask } from '../../../../../src/cluster/queries/views.js';
 import { taskRetentionController } from '../../../../../src/manager/leadership/controllers/retention.js';
-import { DEFAULT_LIMITS, type Limits } from '../../../../../src/manager/shared/config.js';
+import { parseTimingAndLimits } from '../../../../../src/manager/numeric-options.js';
+import {
+  type ClusterFlags,
+  findDifferences,
+} from '../../../../../src/manager/shared/cluster-flags.js';
+import {
+  DEFAULT_LIMITS,
+  DEFAULT_TASK_RETENTION_MS,
+  type Limits,
+} from '../../../../../src/manager/shared/config.js';
 import type { Command } from '../../../../../src/model/command.js';
 import { taskId } from '../../../../../src/model/ids.js';
 import type { QueuePatch } from '../../../../../src/model/queue.js';
@@ -45,9 +54,9 @@ function run(cluster: Cluster, ids: string[], request: Partial<SpecRequest> = {}
 }
 
 /** Applies one pass of the retention controller, as a new leader would make it. */
-function sweep(cluster: Cluster, limits: Partial<Limits> = {}): void {
+function sweep(cluster: Cluster, limits: Partial<Limits> = {}, others: ClusterFlags[] = []): void {
   const host = {
-    flags: () => [],
+    flags: () => others.map((flags) => ({ isRunning: true, flags })),
     lookup: cluster.restarted.finished,
     config: { limits: { ...DEFAULT_LIMITS, ...limits } },
   };
@@ -104,7 +113,7 @@ t.test(
       sweep(cluster.start(id).end(id, 'succeeded').wait(waitMs), limits);
       return ['owed', id].filter((each) => hasTask(cluster, each));
     };
-    t.same(listKept('too-old', 2 * DEFAULT_LIMITS.taskRetentionMs), ['owed']);
+    t.same(listKept('too-old', 2 * DEFAULT_TASK_RETENTION_MS), ['owed']);
     t.same(listKept('too-many', WINDOW_MS, { maxFinishedTasks: 0 }), ['owed']);
 
     cluster.start('too-large').end('too-large', 'succeeded');
@@ -141,6 +150,78 @@ t.test('each queue and outcome has its own retention, of at least the retry wind
   );
   t.same(keptAfter(0), []);
   t.same([readPacks(cluster), getCounts(cluster), cluster.state.finished.headBytes], ['', {}, 0]);
+});
+
+const WEEK_MS = DEFAULT_TASK_RETENTION_MS;
+const names = (prefix: string, count: number): string[] =>
+  Array.from({ length: count }, (_, index) => `${prefix}${index}`);
+const listExisting = (cluster: Cluster, ids: string[]): string[] =>
+  ids.filter((id) => hasTask(cluster, id));
+
+t.test('a failure is kept until it is retried, unless a retention was set', async (t) => {
+  const keptAfterYear = (flags: Record<string, string>, others: ClusterFlags[] = []): string[] => {
+    const cluster = createCluster();
+    run(cluster, ['good', 'bad']);
+    sweep(cluster.wait(52 * WEEK_MS), parseTimingAndLimits(flags).limits, others);
+    return listExisting(cluster, ['good', 'bad']);
+  };
+
+  t.same(keptAfterYear({}), ['bad']);
+  t.same(keptAfterYear({ taskRetention: '7d' }), [], 'the default value, given explicitly');
+  t.same(keptAfterYear({ taskRetention: '7d' }, [{ keepsFailures: 1 }]), ['bad'], 'not on a peer');
+
+  const previousRelease = { taskRetentionMs: WEEK_MS };
+  t.same(keptAfterYear({}, [previousRelease]), ['bad']);
+  t.same(keptAfterYear({ taskRetention: '7d' }, [previousRelease]), []);
+});
+
+t.test('managers that disagree about keeping failures get one warning', async (t) => {
+  const warn = (other: ClusterFlags) =>
+    findDifferences(
+      [{ taskRetentionMs: WEEK_MS, keepsFailures: 1 }, other].map(
+        (flags, index) => ({ name: `m${index}`, flags }) as never,
+      ),
+    ).map(({ text }) => text);
+
+  t.match(warn({ taskRetentionMs: WEEK_MS, keepsFailures: 0 }), [
+    /--task-retention \(m0: not set, m1: set\)/,
+  ]);
+  t.equal(warn({ taskRetentionMs: HOUR_MS, keepsFailures: 0 }).length, 1);
+  t.same(warn({ taskRetentionMs: WEEK_MS }), [], 'the previous release does not say');
+});
+
+t.test(
+  'old failures fill a tenth of the limit, and the largest queue loses its oldest',
+  async (t) => {
+    const cluster = createCluster();
+    run(cluster, ['bad-quiet'], { queue: 'quiet' });
+    run(cluster, names('bad', 90));
+    // These share a pack with old failures, and must not count as old.
+    run(cluster.wait(WEEK_MS), names('bad-new', 20));
+    run(cluster, names('good', 70));
+
+    sweep(cluster.wait(WINDOW_MS), { maxFinishedTasks: 100 });
+    t.same(listExisting(cluster, names('bad', 90)), names('bad', 90).slice(-9));
+    t.same(getCounts(cluster), {
+      quiet: { succeeded: 0, failed: 1, cancelled: 0 },
+      work: { succeeded: 70, failed: 29, cancelled: 0 },
+    });
+  },
+);
+
+t.test('when the heap is full, only a tenth of failures goes last', async (t) => {
+  const cluster = createCluster();
+  run(cluster, names('bad', 12));
+  run(cluster.wait(WINDOW_MS), names('good', 900));
+  const fillHeap = (heapCapacityBytes: number): void => {
+    cluster.one({ type: 'updateSettings', settings: { heapCapacityBytes } }, 'ok');
+    sweep(cluster.wait(WINDOW_MS), { maxFinishedTasks: 100 });
+  };
+
+  fillHeap(cluster.state.finished.headBytes);
+  t.same(getCounts(cluster), { work: { succeeded: 0, failed: 10, cancelled: 0 } });
+  fillHeap(cluster.state.finished.headBytes);
+  t.same(getCounts(cluster), {}, 'failures that fill the heap by themselves go too');
 });
 
 t.test('an old failure does not reappear when the later success expires', async (t) => {

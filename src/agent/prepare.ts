@@ -9,11 +9,13 @@ import { ConfigError } from '../manager/shared/config.js';
 import { parseToken } from '../protocol/token.js';
 import { systemClock } from '../shared/clock.js';
 import { systemRandom } from '../shared/random.js';
+import { requireDurable } from './volatile.js';
 
 /**
  * Prepares an empty directory to bootstrap a new cluster. This is skipped if the agent has peers,
  * because the directory may be a wiped disk, and the agent must then join those peers. Throws
- * ConfigError if `token` has the wrong role, or if there is no cluster to join with it.
+ * ConfigError if `token` has the wrong role, if there is no cluster to join with it, or if a new
+ * cluster would not outlive a deploy.
  */
 export async function prepareEmptyDirectory(
   directory: string,
@@ -33,6 +35,8 @@ export async function prepareEmptyDirectory(
     throw new ConfigError(
       `${directory} is empty: to join the cluster of the token, give --initial-cluster. To bootstrap a new cluster, give no token`,
     );
+
+  requireDurable(directory);
 
   const intent = createInitIntent(systemRandom);
   // The CA is needed only once the agent gets peers, but it cannot be added later.

@@ -103,7 +103,7 @@ function getPreferredDir(realDataDir: string): string {
   return canUseSibling ? sibling : inside;
 }
 
-function isMountPoint(path: string): boolean {
+export function isMountPoint(path: string): boolean {
   if (fs.statSync(path).dev !== fs.statSync(dirname(path)).dev) return true;
 
   // A bind mount may have the device of its parent. See proc_pid_mountinfo(5) for the format.

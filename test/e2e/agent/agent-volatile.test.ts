@@ -1,0 +1,71 @@
+/** In production, an agent creates no cluster that the next deploy would lose. */
+import { spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, rmSync, statfsSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import { cli, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+
+t.setTimeout(600_000);
+
+/** Uses the bundled package, whose bundler must leave NODE_ENV alone. */
+const APPLICATION = `
+  import { startAgent } from 'quorate-cluster/agent';
+  try {
+    await (await startAgent({ dataDir: process.argv[1], name: 'a' })).close();
+    console.log('started');
+  } catch (error) {
+    console.log(error.code, error.message);
+  }`;
+const NODE_ARGS = ['--input-type=module', '-e', APPLICATION];
+
+const TMPFS = 0x01021994;
+const hasTmpfs = existsSync('/dev/shm') && statfsSync('/dev/shm').type === TMPFS;
+
+t.test('on tmpfs', { skip: !hasTmpfs && 'needs /dev/shm' }, async (t) => {
+  const memory = mkdtempSync('/dev/shm/quorate-');
+  t.teardown(() => rmSync(memory, { recursive: true, force: true }));
+  const start = (directory: string, env: NodeJS.ProcessEnv): string =>
+    spawnSync(process.execPath, [...NODE_ARGS, directory], {
+      cwd: packageRoot(),
+      env: { ...process.env, ...env },
+      encoding: 'utf8',
+    }).stdout;
+  const production = { NODE_ENV: 'production' };
+
+  const link = join(temporary(t), 'link');
+  symlinkSync(memory, link);
+  const directory = join(link, 'data');
+  t.match(start(directory, production), /^invalidConfig .*tmpfs.*QUORATE_VOLATILE=1/);
+  t.match(start(directory, { ...production, QUORATE_VOLATILE: '0' }), /^invalidConfig/);
+  t.match(
+    await cli(t, ['agent', '--allow', 'handlers', '--data-dir', directory], { env: production }),
+    {
+      code: 2,
+      stderr: /tmpfs/,
+    },
+  );
+
+  t.equal(start(directory, { ...production, QUORATE_VOLATILE: '1' }), 'started\n');
+  t.equal(start(directory, production), 'started\n', 'an existing cluster keeps starting');
+  t.equal(start(join(memory, 'other'), { NODE_ENV: 'test' }), 'started\n');
+});
+
+t.test('in a container', { skip: PrivateEngine.missing() ?? false }, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const shared = ['/usr', '/lib', '/lib64', process.execPath, packageRoot()].filter(existsSync);
+  const start = (directory: string, ...flags: string[]): string =>
+    engine.docker(
+      ...['run', '--rm', '--env', 'NODE_ENV=production', '--workdir', packageRoot(), ...flags],
+      ...shared.flatMap((path) => ['--volume', `${path}:${path}:ro`]),
+      ...[IMAGE, process.execPath, ...NODE_ARGS, directory],
+    );
+
+  t.match(start('/srv/data'), /^invalidConfig .*container's own layer/);
+  t.match(start('/srv/data', '--volume', 'other:/srv/dat'), /own layer/, 'a mistyped mount');
+  t.equal(start('/srv/data', '--env', 'QUORATE_VOLATILE=1'), 'started');
+  t.equal(start('/srv/data', '--volume', 'jobs:/srv/data'), 'started');
+  t.equal(start('/srv/data/jobs', '--volume', `${temporary(t)}:/srv`), 'started');
+});

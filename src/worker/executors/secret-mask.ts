@@ -26,8 +26,8 @@ const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
 /**
  * Keeps an attempt's secrets from leaving the worker. In text for people, such as logs and error
  * messages, a secret is masked. Data for programs, such as a result, is never altered: if it
- * contains a secret, the attempt fails instead. The percent-encoded form of a secret is masked too,
- * but other encodings, such as base64, are not.
+ * contains a secret, the attempt fails instead. A secret is also masked if it is percent-encoded
+ * or in base64, but not in other encodings.
  */
 export class SecretMask {
   /** The texts to mask, longest first, as latin1 with one character per byte. */
@@ -47,6 +47,9 @@ export class SecretMask {
         if (text.length >= MIN_SECRET_LENGTH)
           maskedTexts.add(toLatin1(text)).add(toLatin1(escapeJson(text)));
       }
+
+      const encodable = [value.trim(), ...(findJsonParts(value) ?? []), ...findUrlPasswords(value)];
+      for (const text of encodable.flatMap(listBase64Forms)) maskedTexts.add(text);
 
       for (const part of parts) {
         if (part.length < MIN_UNIQUE_LENGTH) continue;
@@ -181,6 +184,24 @@ const escapeJson = (text: string): string => JSON.stringify(text).slice(1, -1);
  */
 const listUrlForms = (secret: string): string[] =>
   /\p{Surrogate}/u.test(secret) ? [] : [encodeForUrl(secret), encodeURIComponent(secret)];
+
+/**
+ * Base64 encodes three bytes at a time, so a secret has three forms, depending on what precedes it,
+ * such as `user:` in a header for basic authentication. Each form leaves out the characters at its
+ * ends that also depend on the neighbouring bytes.
+ */
+function listBase64Forms(secret: string): string[] {
+  if (secret.length < MIN_UNIQUE_LENGTH) return [];
+
+  const forms = [0, 1, 2].map((bytesBefore) => {
+    const bytes = Buffer.concat([Buffer.alloc(bytesBefore), Buffer.from(secret)]);
+    const [from, to] = [Math.ceil((bytesBefore * 4) / 3), Math.floor((bytes.length * 4) / 3)];
+    return [bytes.toString('base64').slice(from, to), bytes.toString('base64url').slice(from, to)];
+  });
+  // The command `base64` breaks its output into lines.
+  const wrapped = forms[0]?.[0]?.replace(/.{76}(?!$)/g, '$&\n') ?? [];
+  return forms.flat().concat(wrapped);
+}
 
 const findUrlPasswords = (secret: string): string[] =>
   Array.from(secret.matchAll(URL_PASSWORD), ([, password]) => password as string);

@@ -223,3 +223,21 @@ t.test('a task with known secrets does not interrupt the masking of a process', 
   output.write('stdout', Buffer.from('word'));
   t.equal(shown, '***');
 });
+
+t.test('a secret in base64 is masked, whatever precedes and follows it', async (t) => {
+  const secret = 'pä??word>>>~~~1';
+  for (const encoding of ['base64', 'base64url'] as const)
+    for (const before of ['', 'a:', 'ab:', 'abc:'])
+      for (const after of ['', '\n', '"}']) {
+        const masked = maskOf(secret).text(Buffer.from(before + secret + after).toString(encoding));
+        t.match(masked, /^.{0,6}\*{3}.{0,6}$/, `${encoding}: ${JSON.stringify([before, after])}`);
+      }
+
+  const header = `Basic ${btoa(`app:${LONG}`)}`;
+  t.match(maskOf(`https://app:${LONG}@example.com`).text(header), /^Basic YXBwOm\*{3}.{0,4}$/);
+
+  const key = LONG.repeat(6);
+  t.equal(maskOf(key).text(btoa(key).replace(/.{76}/g, '$&\n')), '***', 'broken into lines');
+  t.equal(maskOf('eleven-char').text(btoa('eleven-char')), btoa('eleven-char'), 'too short');
+  t.equal(maskOf(LONG).findLeak(JSON.stringify(btoa(LONG))), null, 'a result stays as it is');
+});

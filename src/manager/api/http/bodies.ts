@@ -102,6 +102,15 @@ function parseText(whole: string, where: string): unknown {
   // A byte order mark can be ignored (RFC 8259, section 8.1).
   const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
   if (text === '') return undefined;
+
+  const value = parseJson(text, where);
+  // A script whose variable is unset sends `null`. As a missing body, that would select everything.
+  if (value === null)
+    throw new QuorateError('invalidRequest', `${where}: is null: send an object, or no body`);
+  return value;
+}
+
+function parseJson(text: string, where: string): unknown {
   try {
     return parseDocument(text);
   } catch (error) {

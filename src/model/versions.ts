@@ -109,6 +109,8 @@ export const RULES = {
   queueControlGrants: 11,
   /** A queue's record has the `updates` of its settings, and a file can keep them (`keepsUpdates`). */
   keptQueueUpdates: 11,
+  /** The record of tokens has `revokedRevision`, so that a backup follows each revocation. */
+  backupsAfterRevocations: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -322,10 +322,11 @@ export interface AccessRecord {
   readonly tokens: readonly Token[];
   readonly cas: readonly CertificateAuthority[];
   readonly recoveryKey: string | null;
-  /** JSON omits these two while they are undefined. */
+  /** JSON omits these fields while they are undefined. */
   readonly backupStore?: BackupStore | undefined;
   /** For an independent copy, the id of the cluster whose backup was restored. */
   readonly copyOf?: string | undefined;
+  readonly revokedRevision?: number | undefined;
 }
 
 export const encodeAccess = ({
@@ -334,8 +335,16 @@ export const encodeAccess = ({
   recoveryKey,
   backupStore,
   copyOf,
+  revokedRevision,
 }: AccessRecord): Uint8Array =>
-  encodeRecord({ tokens, cas, recoveryKey, backupStore, copyOf } satisfies AccessRecord);
+  encodeRecord({
+    tokens,
+    cas,
+    recoveryKey,
+    backupStore,
+    copyOf,
+    revokedRevision,
+  } satisfies AccessRecord);
 
 export const decodeAccess = (value: Uint8Array): AccessRecord => decodeRecord(value, 'tokens');
 

@@ -210,11 +210,18 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton<codec.AccessRecord>({
     key: codec.ACCESS_KEY,
     flag: 'access',
-    toStored: ({ access: { tokens, cas, recoveryKey, backupStore, copyOf } }) => {
-      const hasCredentials = tokens.size > 0 || cas.length > 0;
+    toStored: ({ access: { tokens, cas, recoveryKey, backupStore, copyOf, revokedRevision } }) => {
+      const hasCredentials = tokens.size > 0 || cas.length > 0 || revokedRevision !== undefined;
       const hasBackupSettings = recoveryKey != null || backupStore != null || copyOf !== undefined;
       if (!hasCredentials && !hasBackupSettings) return null;
-      return { tokens: [...tokens.values()], cas, recoveryKey, backupStore, copyOf };
+      return {
+        tokens: [...tokens.values()],
+        cas,
+        recoveryKey,
+        backupStore,
+        copyOf,
+        revokedRevision,
+      };
     },
     load({ access }, { tokens, ...rest }) {
       for (const token of tokens) access.tokens.set(token.id, token);

@@ -164,6 +164,8 @@ export interface AccessState {
    * first such id.
    */
   copyOf: string | undefined;
+  /** The revision of the last revocation. A restore of an older backup would revive the token. */
+  revokedRevision: number | undefined;
 }
 
 export interface NotificationState {
@@ -327,6 +329,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
       recoveryKey: null,
       backupStore: undefined,
       copyOf: undefined,
+      revokedRevision: undefined,
     },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
     queues: createQueues(),

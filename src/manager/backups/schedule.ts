@@ -1,16 +1,18 @@
 /* The automatic backups that each manager writes to the directory in its --backup-to. */
+import { createReadStream } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
 import { getOverdueMs } from '../../model/backups/store.js';
 import { formatDuration } from '../../model/text/durations.js';
 import type { WallTime } from '../../model/time.js';
+import { formatTimeline } from '../../protocol/cluster-timeline.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { getLargest } from '../shared/cluster-flags.js';
 import type { BackupPlan } from '../shared/config.js';
 import { type BackupContext, createBackup, PROGRESS_PERIOD_MS } from './create.js';
-import { PART_SUFFIX, saveBackup } from './file.js';
+import { PART_SUFFIX, readBackupHeader, saveBackup } from './file.js';
 
 const CHECK_INTERVAL_MS = 10_000;
 /**
@@ -36,6 +38,11 @@ export interface BackupStats {
   newestAt: WallTime | null;
 }
 
+interface BackupFile {
+  readonly name: string;
+  readonly at: WallTime;
+}
+
 export interface BackupSchedule {
   readonly stats: BackupStats;
   readonly everyMs: number;
@@ -45,7 +52,8 @@ export interface BackupSchedule {
 
 /**
  * Keeps a recent backup in this manager's directory. The names of the existing files say when the
- * next backup is due, also after a restart.
+ * next backup is due, also after a restart. A revocation makes a backup due early, because a
+ * restore would make the token valid again.
  *
  * The managers cannot tell whether they share the directory, so they take turns. The leader goes
  * first, and each follower waits for a few more checks. In a shared directory, a follower then
@@ -63,6 +71,22 @@ export function scheduleBackups(
   let timer: Timer | null = null;
   /** How many checks in a row have found that a backup is due. */
   let dueChecks = 0;
+  /** The revision of the last revocation that a backup in the directory is known to have. */
+  let savedRevocation: number | undefined;
+
+  const lacksRevocation = async ({ name }: BackupFile): Promise<boolean> => {
+    const { revokedRevision } = replica.state.access;
+    if (revokedRevision === undefined || revokedRevision === savedRevocation) return false;
+
+    const path = join(plan.directory, name);
+    // An unreadable backup is no reason to make none.
+    const header = await readBackupHeader(path, createReadStream(path)).catch(() => null);
+    const isSaved =
+      header?.timeline === formatTimeline(replica.members.book.timeline) &&
+      header.meta.index >= revokedRevision;
+    if (isSaved) savedRevocation = revokedRevision;
+    return !isSaved;
+  };
 
   const isOwnTurn = async (): Promise<boolean> => {
     const { leadership, leaderId, monitor, config } = replica;
@@ -82,9 +106,11 @@ export function scheduleBackups(
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
     const files = await listBackupFiles(plan.directory, prefix);
-    stats.newestAt = files.findLast(({ at }) => at <= nowMs + CLOCK_SKEW_MS)?.at ?? null;
+    const newest = files.findLast(({ at }) => at <= nowMs + CLOCK_SKEW_MS);
+    stats.newestAt = newest?.at ?? null;
 
-    const isDue = stats.newestAt === null || nowMs - stats.newestAt >= plan.everyMs;
+    const isDue =
+      newest === undefined || nowMs - newest.at >= plan.everyMs || (await lacksRevocation(newest));
     dueChecks = isDue ? dueChecks + 1 : 0;
     if (isDue && (await isOwnTurn())) await backUp(nowMs);
   };
@@ -114,13 +140,15 @@ export function scheduleBackups(
     // Managers that share a directory must not delete what another manager wants to keep.
     const keepCount = Math.max(plan.keep, getLargest(replica.monitor.listFlags(), 'backupKeep'));
     // Backups from before the clock was set back sort last, and must not displace newer backups.
-    const old = files.filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS).slice(0, -keepCount);
+    const past = files.filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS);
+    const superseded = findSuperseded(past, plan.everyMs);
+    const old = past.filter((file) => !superseded.includes(file)).slice(0, -keepCount);
 
     // A manager that crashes leaves a partial file, but a recent partial file may be in progress.
     const partialFiles = await listBackupFiles(plan.directory, prefix, PART_SUFFIX);
     const abandoned = partialFiles.filter(({ at }) => at < nowMs - 2 * PROGRESS_PERIOD_MS);
 
-    for (const { name } of [...old, ...abandoned])
+    for (const { name } of [...superseded, ...old, ...abandoned])
       await fsp.rm(join(plan.directory, name), { force: true });
   };
 
@@ -171,6 +199,16 @@ export function scheduleBackups(
   };
 }
 
+/**
+ * If the last three backups are within one interval, returns the second of them. Otherwise an
+ * operator who revokes many tokens after an attack would push out the backups from before it.
+ */
+function findSuperseded(files: readonly BackupFile[], everyMs: number): BackupFile[] {
+  const [first, second, third] = files.slice(-3);
+  if (first === undefined || second === undefined || third === undefined) return [];
+  return third.at - first.at < everyMs ? [second] : [];
+}
+
 /** Such as 2026-12-22T13-36-29Z: sorts by time, and is valid on every file system. */
 const formatTimestamp = (wallMs: WallTime): string =>
   new Date(wallMs)
@@ -183,8 +221,8 @@ async function listBackupFiles(
   directory: string,
   prefix: string,
   extraSuffix = '',
-): Promise<{ readonly name: string; readonly at: WallTime }[]> {
-  const all: { readonly name: string; readonly at: WallTime }[] = [];
+): Promise<BackupFile[]> {
+  const all: BackupFile[] = [];
   for (const name of (await fsp.readdir(directory)).sort()) {
     if (!name.startsWith(prefix) || !name.endsWith(`${SUFFIX}${extraSuffix}`)) continue;
     // This reverses `formatTimestamp`. Files with other names are ignored.

@@ -163,10 +163,13 @@ export class StoreBackups {
     if (failure !== null) return failure.retryAt - clock.nowMs();
 
     // A backup is due at once after a restore, and after the recovery key was replaced. A key is
-    // usually replaced because it was lost, and then no existing backup can be opened.
+    // usually replaced because it was lost, and then no existing backup can be opened. A backup is
+    // also due after a revocation, because a restore would make the token valid again.
+    const { recoveryKey, revokedRevision = 0 } = replica.state.access;
     const isUsable =
       last?.source.timeline === formatTimeline(replica.members.book.timeline) &&
-      last.recipient === toRecipient(replica.state.access.recoveryKey ?? '');
+      last.recipient === toRecipient(recoveryKey ?? '') &&
+      last.revision >= revokedRevision;
     // `sinceAt` is when the last backup began.
     return isUsable ? store.sinceAt + store.everyMs - replica.clusterMs() : 0;
   }

@@ -10,6 +10,7 @@ import {
 import type { CommandOf, Outcome } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import type { WallTime } from '../../../model/time.js';
+import { hasRule } from '../../../model/versions.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { releaseName, revocableTokens } from '../nodes/owners.js';
 
@@ -62,6 +63,7 @@ export function removeToken({ state, index }: ApplyContext, id: string): Outcome
     return { code: 'lastAdmin', name: token.name };
 
   tokens.delete(id);
+  if (hasRule(state, 'backupsAfterRevocations')) state.access.revokedRevision = index;
   state.recorder.record('token', token.name, token.role, null);
   // The workers that have joined with this token lose their node names and their certificates.
   for (const owner of nodeOwners.values()) {

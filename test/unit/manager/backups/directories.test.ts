@@ -44,6 +44,7 @@ for (const isShared of [false, true])
           leader: { id: LEADER_ID },
           leaderId: LEADER_ID,
           monitor: { listFlags: () => [], listBackupManagers },
+          state: { access: {} },
           config: { clusterId: 'c', name: `m${serverId}`, serverId },
           read: async () => {},
           flush: async () => {},

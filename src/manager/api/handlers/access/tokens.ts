@@ -28,7 +28,13 @@ import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
 import { newestCaFingerprint } from './certificates.js';
 
-export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
+export function tokenHandlers({
+  replica,
+  config,
+  random,
+  ring: keyring,
+  storeBackups,
+}: HandlersOptions) {
   const getIssuer = () => ({
     clusterId: config.clusterId,
     caFingerprint: newestCaFingerprint(getTrustedCas(replica, keyring)),
@@ -169,6 +175,8 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       const hasStoredAny = leftovers.some(({ kind }) => kind !== 'rollback');
       const isRepeat = outcome.code === 'tokenNotFound' && hasStoredAny;
       const { revision } = isRepeat ? state : requireSuccess(outcome, { replica, command, caller });
+
+      storeBackups?.request(revision);
 
       const schedules = leftovers
         .filter(({ kind, runs }) => kind === 'schedule' && runs !== 'afterRollback')

@@ -73,7 +73,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   wrongScheme: [
     'api',
-    'The address begins with `http://` although the manager uses TLS, or with `https://` although the manager does not use TLS',
+    'The address begins with `http://` although the manager or the token needs TLS, or with `https://` although the manager does not use TLS',
     'Use the address that the message suggests',
   ],
   taskNotFound: [

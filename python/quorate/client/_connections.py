@@ -8,6 +8,7 @@ any other token it trusts the CAs of the system. src/client/access/trust.ts has 
 from __future__ import annotations
 
 import hashlib
+import ipaddress
 import json
 import re
 import selectors
@@ -54,6 +55,7 @@ class Connections:
 
     def __init__(self, urls: list[str], token: str | None) -> None:
         choice = _find_ca_choice(token)
+        self._needs_tls = choice is not None
         self._fingerprint = None if choice == "system" else choice
         self._context: ssl.SSLContext | None = None
         self._dialer = Dialer()
@@ -107,6 +109,8 @@ class Connections:
 
     def _connect(self, url: str, seconds: float) -> HTTPConnection:
         if url.startswith("http:"):
+            if self._needs_tls:
+                self._check_plain_http(url, seconds)
             return _open(self._dialer, url, seconds, None)
         if self._fingerprint is None:
             self._context = self._context or ssl.create_default_context()
@@ -119,6 +123,46 @@ class Connections:
             connection.close()
             raise _untrusted("its certificate is not that of a manager")
         return connection
+
+    def _check_plain_http(self, url: str, seconds: float) -> None:
+        """Raises unless a token for TLS may be sent to this address without TLS.
+
+        The first token of a cluster always names a CA, because `quorate init` cannot know whether the
+        managers will use TLS. So a manager on this machine is first asked, without the token.
+        """
+        if self.pins_ca and _is_loopback(url) and _is_manager_without_tls(self._dialer, url, seconds):
+            return
+        raise QuorateError(
+            "the token is for a cluster with TLS, so it was not sent in plain text: write https://. If the "
+            "managers run with --insecure, remove the last _ of the token and what follows it",
+            code="wrongScheme",
+        )
+
+
+def _is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    with suppress(ValueError):
+        return ipaddress.ip_address(host).is_loopback
+    return host == "localhost"
+
+
+def _is_manager_without_tls(dialer: Dialer, url: str, seconds: float) -> bool:
+    status, body = _request_cas(dialer, url, seconds, None)
+    if status >= 429:
+        raise ConnectionError(f"it is not ready (status {status})")
+
+    # An untrusted server can send anything.
+    with suppress(Exception):
+        return status == 200 and isinstance(json.loads(body)["certificates"], list)
+    return False
+
+
+def _request_cas(dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext | None) -> tuple[int, bytes]:
+    """Asks for the cluster's CAs without a token, and returns the status and the body of the response."""
+    with closing(_open(dialer, url, seconds, context)) as connection:
+        connection.request("GET", f"{urlsplit(url).path}/v1/ca")
+        with connection.getresponse() as response:
+            return response.status, response.read(_MAX_CA_BYTES)
 
 
 def _open(
@@ -173,17 +217,11 @@ def _create_context(mode: ssl.VerifyMode) -> ssl.SSLContext:
 
 def _fetch_ca(dialer: Dialer, url: str, fingerprint: str, seconds: float) -> ssl.SSLContext:
     """Downloads the cluster's CAs, and returns a context that trusts the CA with this fingerprint."""
-    parts = urlsplit(url)
-    unverified = _create_context(ssl.CERT_NONE)
-    with closing(_open(dialer, url, seconds, unverified)) as connection:
-        connection.request("GET", f"{parts.path}/v1/ca")
-        with connection.getresponse() as response:
-            body = response.read(_MAX_CA_BYTES)
-
-    if response.status == 401:
+    status, body = _request_cas(dialer, url, seconds, _create_context(ssl.CERT_NONE))
+    if status == 401:
         raise _untrusted("it is a proxy that ends TLS: use a token from quorate tokens create --system-ca")
-    if response.status != 200:
-        raise ConnectionError(f"it did not return the CAs of its cluster (status {response.status})")
+    if status != 200:
+        raise ConnectionError(f"it did not return the CAs of its cluster (status {status})")
 
     # An untrusted server can send anything.
     with suppress(Exception):

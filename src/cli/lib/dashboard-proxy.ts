@@ -200,7 +200,7 @@ export class DashboardProxy {
 
     let connection: object;
     try {
-      connection = secure ? await this.#trust(target.origin) : {};
+      connection = socketPath === null ? await this.#trust(target.origin) : {};
       const redirected = await this.#credentials.redirect?.(target.origin);
       if (redirected !== undefined) {
         connection = { ...connection, hostname: redirected.host, port: redirected.port };

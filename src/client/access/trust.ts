@@ -4,6 +4,7 @@ import { QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Redirect, TlsOptions, Trust } from '../transport/pool.js';
 import { fetchCa } from './fetch-ca.js';
+import { checkPlainHttp, wouldLackTls } from './plain-http.js';
 
 export type { TlsOptions, Trust };
 
@@ -25,7 +26,8 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
 
 /**
  * Trusts the CA that the token names, and gets its certificate from the first manager.
- * Without such a token, trusts the CAs of the system. `signal` ends the requests for that
+ * Without such a token, trusts the CAs of the system. A token for TLS is kept from an `http://`
+ * address. `signal` ends the requests for that
  * certificate. With `isBackground`, those requests do not keep the process from ending.
  */
 export function createTrust(
@@ -35,12 +37,17 @@ export function createTrust(
   { isBackground = false } = {},
 ): Trust {
   const fingerprint = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
-  if (fingerprint === null) return () => Promise.resolve({});
 
   let caCertificate: string | null = null;
   // By address, so that one manager that is down does not fail the calls to the others.
   const pending = new Map<string, Promise<string>>();
   return async (address) => {
+    if (wouldLackTls(address, token)) {
+      await checkPlainHttp(address, token, { ...(signal && { signal }), isBackground });
+      return {};
+    }
+    if (fingerprint === null) return {};
+
     if (caCertificate === null) {
       const request =
         pending.get(address) ?? fetchCa(address, fingerprint, signal, redirect, isBackground);

@@ -24,7 +24,10 @@ export interface TlsOptions {
   readonly checkServerIdentity?: (host: string, certificate: PeerCertificate) => Error | undefined;
 }
 
-/** Called for each new connection, so certificates can change. Rejects an untrusted server. */
+/**
+ * Called for each new TCP connection, so certificates can change. Rejects an untrusted server. The
+ * options are not used if the address has no TLS.
+ */
 export type Trust = (address: string) => Promise<TlsOptions>;
 
 /** Returns where to connect in place of this base URL, such as the local end of a tunnel. */
@@ -246,7 +249,7 @@ export class ConnectionPool {
     const { trust, redirect, usesLastAnswer = false } = this.#options;
     // Commands that need no TLS do not load it.
     const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
-    const trusted = tls === null ? {} : ((await trust(this.url.origin)) as ConnectionOptions);
+    const trusted = (await trust(this.url.origin)) as ConnectionOptions;
     const redirected = redirect && (await redirect(this.url.origin));
     if (this.#closed) throw new Error('closed');
 

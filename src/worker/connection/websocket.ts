@@ -5,6 +5,7 @@
  */
 
 import { WebSocket } from 'ws';
+import { checkPlainHttp, wouldLackTls } from '../../client/access/plain-http.js';
 import type { TlsOptions } from '../../client/access/trust.js';
 import { explainNetworkError, toPermanentProblem } from '../../client/transport/response.js';
 import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
@@ -56,18 +57,28 @@ function reportFailure(events: DialEvents, error: Error, address: string): void 
 
 export const openDialer: OpenDialer = (credentials) => {
   if (hasSystemCa(credentials.token)) {
-    const dial = createNodeTokenDialer(new NodeToken(credentials));
+    const dial = guardToken(createNodeTokenDialer(new NodeToken(credentials)), credentials);
     return { dial, usesSystemCas: true, setToken: () => {}, close: () => {} };
   }
 
   const keys = new WorkerKeys(credentials, systemClock);
   return {
-    dial: createDialer(keys),
+    dial: guardToken(createDialer(keys), keys),
     usesSystemCas: !keys.usesCertificate,
     setToken: (token) => keys.setToken(token),
     close: () => keys.close(),
   };
 };
+
+/** Keeps a token for TLS from an `http://` address. The token of `holder` may change. */
+function guardToken(dial: Dial, holder: { readonly token?: string | null | undefined }): Dial {
+  return (address, events, cluster) => {
+    const { token } = holder;
+    const connect = (): Socket => dial(address, events, cluster);
+    if (!wouldLackTls(address, token)) return connect();
+    return openWith(checkPlainHttp(address, token), address, events, connect);
+  };
+}
 
 /** Connects to managers with the worker's certificate, its token, or neither. */
 export const createDialer =

@@ -2,7 +2,7 @@ import { type ManagerOptions, parseManagerOptions } from '../manager/options.js'
 
 /**
  * Adds an agent's defaults to the flags of a manager: it requires tokens, and has peers only over
- * TLS, because without TLS the peer port is open to every local user. Rejects with ConfigError.
+ * TLS, because without TLS the peer port checks no credential. Rejects with ConfigError.
  */
 export async function toAgentFlags(given: ManagerOptions): Promise<ManagerOptions> {
   // PERF: a process that only joins a single agent never needs the code for storage.

@@ -13,6 +13,7 @@ import { Readiness } from './replica/readiness.js';
 import type { Replica } from './replica/replica.js';
 import type { Endpoint } from './shared/config.js';
 import { listenError } from './shared/listen-error.js';
+import { createApiUsers } from './shared/local-users.js';
 
 /** Creates the server of the API or, with `proxyPort`, the server for proxies that end TLS. */
 type HttpLoader = (proxyPort?: Endpoint) => Promise<HttpServer>;
@@ -95,6 +96,7 @@ function createHttpLoader(
         }
       : {
           authorizer,
+          localUsers: createApiUsers(config),
           hostCheck: new HostCheck(replica.members, config.allowHosts, {
             usesTls: keyring !== null,
           }),

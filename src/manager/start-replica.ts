@@ -21,6 +21,7 @@ import { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
 import { DiskWatch } from './shared/disk-watch.js';
 import { isHostUnavailable, listenError } from './shared/listen-error.js';
+import { createPeerUsers } from './shared/local-users.js';
 import { warnOfSmallHeap } from './sizing.js';
 
 /** A disk's new membership in its cluster (bootstrap/). */
@@ -163,6 +164,7 @@ function createPeerTransport(
     members,
     listen: config.isAlone === true ? null : config.listen.peer,
     keys: keyring,
+    localUsers: createPeerUsers(config),
     bootStore: peerStore,
     onRetired: (code, textOfPeer) => {
       const isDiskRejected = code === 'diskRolledBack' || code === 'diskCopied';

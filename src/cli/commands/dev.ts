@@ -55,6 +55,7 @@ interface Flags {
   handlers: string;
   secrets?: string;
   demo?: boolean;
+  insecure?: boolean;
   json?: boolean;
   logs?: boolean;
 }
@@ -109,6 +110,7 @@ export const command = (): Command =>
         'fill the cluster with live tasks, workflows, schedules and services, some of them failing',
       ).conflicts(['workers', 'handlers']),
     )
+    .option('--insecure', 'let every user of this machine use the cluster, and run programs as you')
     .option('--logs', 'print the logs of the processes')
     .addOption(new Option('--json', 'events as JSON lines'))
     .action(runUntilStopped);
@@ -244,6 +246,7 @@ class DevCluster {
         this.#spawn(`manager ${member.serverId}`, [
           ...managerArgs(members, member.serverId),
           '--development',
+          ...(this.#flags.insecure === true ? ['--insecure'] : []),
           ...(this.#flags.demo === true ? DEMO_MANAGER_ARGS : []),
         ]),
       );

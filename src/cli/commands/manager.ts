@@ -119,7 +119,10 @@ export function createCommand(): Command {
       '--event-retention <age,size>',
       'how much of the event log to keep for quorate audit and quorate events (default: 7d,1GiB)',
     )
-    .option('--insecure', 'allow listening on addresses other than loopback without TLS and tokens')
+    .option(
+      '--insecure',
+      'serve everybody without TLS and tokens: other users of this machine, and other machines if --listen is not on loopback',
+    )
     .addOption(tokenFileOption())
     .option(
       '--tls',

@@ -45,6 +45,7 @@ export type RejectionCode =
   | 'wrongCluster'
   | 'wrongServer'
   | 'unknownPeer'
+  | 'otherUser'
   | 'managerRemoved'
   | 'staleTimeline'
   | 'timelineConflict'

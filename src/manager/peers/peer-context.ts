@@ -3,6 +3,7 @@ import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
 import type { Members } from '../membership/known-managers.js';
+import type { LocalUsers } from '../shared/local-users.js';
 import type { LimitedLog } from '../shared/log-limit.js';
 import type { PeerConnection } from './connection.js';
 import type { BootCounters } from './copied-disks.js';
@@ -62,6 +63,8 @@ export interface PeerContext {
   readonly boots: BootCounters;
   /** Null for plain TCP. */
   readonly keys: PeerKeys | null;
+  /** Says which users of this machine may connect over plain TCP. Null if anybody may. */
+  readonly localUsers: LocalUsers | null;
   /** Called if another manager says that this disk is no longer a member of the cluster. */
   onRetired(code: FatalCode, text: string): void;
   readonly events: TransportEvents;

@@ -2,7 +2,8 @@
  * The peer port, which accepts connections from other managers. A connection goes through these
  * steps:
  *
- * 1. `#accept` admits the socket, unless too many handshakes are in progress.
+ * 1. `#accept` admits the socket, unless too many handshakes are in progress. Without TLS, the user
+ *    who has opened the socket is looked up first.
  * 2. The first frame must be a small `hello`, and must arrive in time. `#onFirstFrame` checks who
  *    the peer is, and answers with `welcome` or `rejection`.
  * 3. Depending on the purpose in the hello, the further frames are either one snapshot, or Raft
@@ -41,6 +42,8 @@ interface Incoming {
   readonly connection: PeerConnection;
   readonly handshakeTimer: Timer;
   readonly progress: FrameProgress;
+  /** Why the user who has opened the connection is refused, or null. */
+  readonly userRejection: Rejection | null;
   /** Null until the handshake has succeeded. */
   peer: WelcomedPeer | null;
 }
@@ -72,7 +75,7 @@ export class PeerServer {
     this.#onPeer = onPeer;
     this.#server =
       context.keys === null
-        ? createServer({ noDelay: true }, (socket) => this.#accept(socket))
+        ? createServer({ noDelay: true }, (socket) => void this.#acceptPlain(socket))
         : this.#createTlsServer(context.keys);
   }
 
@@ -144,7 +147,17 @@ export class PeerServer {
     this.#snapshotConnections.get(from)?.close(reason);
   }
 
-  #accept(socket: Socket): void {
+  /** Nothing is read from the socket until its user is known. */
+  async #acceptPlain(socket: Socket): Promise<void> {
+    socket.on('error', () => socket.destroy());
+    const userRejection = await this.#context.localUsers?.admit(socket).then(
+      () => null,
+      ({ message }: Error): Rejection => ['otherUser', message],
+    );
+    if (!socket.destroyed) this.#accept(socket, userRejection);
+  }
+
+  #accept(socket: Socket, userRejection: Rejection | null = null): void {
     const context = this.#context;
     if (this.#closing || this.#handshaking.size >= context.limits.maxHandshakes) {
       socket.on('error', () => {});
@@ -167,7 +180,14 @@ export class PeerServer {
       this.#abort(connection, 'handshakeTimeout', 'no handshake arrived in time'),
     );
     const progress = new FrameProgress();
-    const incoming: Incoming = { socket, connection, handshakeTimer, progress, peer: null };
+    const incoming: Incoming = {
+      socket,
+      connection,
+      handshakeTimer,
+      progress,
+      userRejection,
+      peer: null,
+    };
 
     this.#handshaking.add(connection);
     context.connections.add(connection);
@@ -197,7 +217,7 @@ export class PeerServer {
       this.#reject(connection, 'badHello', 'the handshake is invalid');
       return;
     }
-    const rejection = this.#checkHello(socket, hello);
+    const rejection = incoming.userRejection ?? this.#checkHello(socket, hello);
     if (rejection !== null) {
       this.#reject(connection, ...rejection);
       return;

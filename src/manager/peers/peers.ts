@@ -38,6 +38,7 @@ export interface TcpTransportOptions
   readonly listen: Endpoint | null;
   /** Null or absent for plain TCP. */
   readonly keys?: PeerKeys | null;
+  readonly localUsers?: PeerContext['localUsers'];
   /** Keeps the newest boot of each server across restarts. */
   readonly bootStore?: BootStore;
   /** Called if another manager says that this disk is no longer a member of the cluster. */
@@ -208,6 +209,7 @@ function createContext(
     }),
     clusterId,
     keys: options.keys ?? null,
+    localUsers: options.localUsers ?? null,
     members,
     boots: new BootCounters(options.bootStore),
     onRetired: options.onRetired ?? (() => {}),

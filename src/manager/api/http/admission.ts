@@ -5,6 +5,7 @@ import type { RequiredRole } from '../../../model/access/permissions.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
+import type { LocalUsers } from '../../shared/local-users.js';
 import { ANONYMOUS, type Caller } from '../../shared/roles.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import { MIN_HELD_BYTES } from './body-budget.js';
@@ -48,6 +49,28 @@ export function admitRequests(app: FastifyInstance, authorizer: Admission | null
     // A GET has no body to wait for, so the first check is enough.
     if (request.method === 'GET') done();
     else admit(request as Admitted, done);
+  });
+}
+
+/** Other users of the machine, such as that of Prometheus, may call the routes with these roles. */
+const ROLES_OF_OTHER_USERS: readonly RequiredRole[] = ['anybody', 'metrics'];
+
+/** For a manager without tokens. PERF: the user is looked up only once for each connection. */
+export function admitLocalUsers(app: FastifyInstance, users: LocalUsers): void {
+  app.addHook('onRequest', (request, reply, done) => {
+    const { socket } = request.raw;
+    if (users.knows(socket) || ROLES_OF_OTHER_USERS.includes(getAccessRule(request).role)) {
+      done();
+      return;
+    }
+
+    users.admit(socket).then(
+      () => done(),
+      (error: Error) => {
+        closeIfBodyIsLarge(reply);
+        done(error);
+      },
+    );
   });
 }
 

@@ -9,10 +9,11 @@ import { FORWARDED_HEADER } from '../../../protocol/routes.js';
 import { type Clock, sleep } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.js';
+import type { LocalUsers } from '../../shared/local-users.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { LocalServerOptions } from '../local.js';
-import { admitRequests, getCaller, reauthorize } from './admission.js';
+import { admitLocalUsers, admitRequests, getCaller, reauthorize } from './admission.js';
 import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
 import { limitBodies } from './body-budget.js';
@@ -37,6 +38,8 @@ export interface HttpOptions extends LocalServerOptions, OperationsOptions {
   /** Missing or null for plain HTTP. */
   readonly tls?: ServerTls | null;
   readonly hostCheck: Pick<HostCheck, 'check'>;
+  /** Missing or null if the users of this machine are not told apart. */
+  readonly localUsers?: LocalUsers | null;
   readonly listen: Endpoint;
   /** Whether this is the port for proxies, to which no manager forwards a call. */
   readonly isForProxies?: boolean;
@@ -124,6 +127,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   });
 
   // A request passes these steps in this order, so that a rejected request costs little.
+  if (options.localUsers != null) admitLocalUsers(app, options.localUsers);
   admitRequests(app, authorizer);
   limitBodies(app, bodies);
   registerBodies(app, bodies.parsed);

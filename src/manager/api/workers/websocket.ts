@@ -9,6 +9,7 @@ import {
   WORKER_CONNECT_PATH,
 } from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../overload/work-queue.js';
+import type { LocalUsers } from '../../shared/local-users.js';
 import type { Caller } from '../../shared/roles.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import { writeProblem } from '../http/errors.js';
@@ -23,6 +24,8 @@ const UNSUPPORTED_DATA = 1003;
 export interface UpgradeOptions {
   readonly hostCheck: Pick<HostCheck, 'check'>;
   readonly authorizer: Admission | null;
+  /** Missing or null if the users of this machine are not told apart. */
+  readonly localUsers?: LocalUsers | null;
   readonly work: WorkQueue;
   readonly maxMessageBytes: number;
   /** Takes the WebSockets of clients. Missing or null if this port has none. */
@@ -33,8 +36,9 @@ export interface UpgradeOptions {
 export function acceptWorkerConnections(
   server: Server,
   gateway: WorkerGateway,
-  { hostCheck, authorizer, work, maxMessageBytes, submitSockets = null }: UpgradeOptions,
+  options: UpgradeOptions,
 ): void {
+  const { hostCheck, authorizer, localUsers, work, maxMessageBytes, submitSockets } = options;
   const budget = createMessageBudget();
   const sockets = new WebSocketServer({
     noServer: true,
@@ -54,31 +58,27 @@ export function acceptWorkerConnections(
       return;
     }
 
-    const isSubmitSocket = submitSockets !== null && request.url === SUBMIT_SOCKET_PATH;
+    const isSubmitSocket = submitSockets != null && request.url === SUBMIT_SOCKET_PATH;
     const refusal = checkHost(request, hostCheck) ?? (isSubmitSocket ? null : checkPath(request));
     if (refusal !== null) {
       reject(request, socket, refusal);
       return;
     }
-    if (isSubmitSocket) {
-      submitSockets
-        .accept(request, head)
-        .catch((error: unknown) => reject(request, socket, toRefusal(error)));
-      return;
-    }
-    if (authorizer === null) {
-      open(request, socket, head, ANONYMOUS_PEER);
-      return;
-    }
 
-    const admit = (rule: AccessRule): Caller | Promise<Caller> =>
-      authorizer.admit(rule, request.headers.authorization, request.socket);
-    const admitted = Promise.resolve().then(() => admit(CONNECT_RULE));
-    admitted.then(
-      (caller) => open(request, socket, head, { caller, admit }),
-      (error: unknown) => reject(request, socket, toRefusal(error)),
-    );
+    const upgrade = async (): Promise<void> => {
+      await localUsers?.admit(request.socket);
+      if (isSubmitSocket) await submitSockets.accept(request, head);
+      else open(request, socket, head, await admitWorker(request));
+    };
+    upgrade().catch((error: unknown) => reject(request, socket, toRefusal(error)));
   });
+
+  const admitWorker = async ({ headers, socket }: IncomingMessage): Promise<RemotePeer> => {
+    if (authorizer === null) return ANONYMOUS_PEER;
+    const admit = (rule: AccessRule): Caller | Promise<Caller> =>
+      authorizer.admit(rule, headers.authorization, socket);
+    return { caller: await admit(CONNECT_RULE), admit };
+  };
 
   const open = (request: IncomingMessage, socket: Duplex, head: Buffer, peer: RemotePeer): void => {
     if (socket.destroyed) return;

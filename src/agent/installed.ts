@@ -45,8 +45,6 @@ export function createFinder(dataDir: string): (name: string) => string {
     packageRoot,
     () => readLinkText(record).slice(PREFIX.length),
     () => locate(packageName(), applicationDir),
-    // The application may have installed the package under this alias.
-    () => locate('quorate', applicationDir),
   ];
 
   return (name) => {

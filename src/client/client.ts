@@ -95,22 +95,22 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   readonly workflows: WorkflowsApi<Work>;
   /**
    * Programs and containers that are kept running.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly services: ServicesApi;
   /**
    * Applications. Each owns the services, schedules and volumes of a manifest that has a name.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly applications: ApplicationsApi;
   /**
    * Named directories whose data outlives a task.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly volumes: VolumesApi;
   /**
    * The secrets that the cluster keeps for applications.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly secrets: SecretsApi;
   /** The store for backups, and the backups in it. */

@@ -71,7 +71,7 @@ export type WithRun<Fields> = Fields extends object
     } & (Pick<Fields, keyof Fields & 'command'> | { readonly run: readonly string[] })
   : Fields;
 export type ManifestOf<Work> = Omit<Manifest, 'services' | 'schedules'> & {
-  /** @beta This is a preview, which may change in any release. */
+  /** @beta This is a preview, which is less proven than the rest of Quorate. */
   readonly services?: Readonly<Record<string, WithRun<ServiceDefinition>>>;
   readonly schedules?: Readonly<Record<string, ScheduleOf<Work>>>;
 };

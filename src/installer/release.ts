@@ -73,7 +73,7 @@ async function readPackage(path: string) {
   const { version = '', dependencies = {} }: Manifest = JSON.parse(
     String(files.get('package.json') ?? '{}'),
   );
-  // The name does not matter, because an upgrade or a rollback may cross a change of the name.
+  // The name does not matter, because the owner of a fork may have changed the name.
   const isQuorate = /^[\w.+-]+$/.test(version) && NEEDED_FILES.every((name) => files.has(name));
   if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
   if (isOlderRelease(version, OLDEST_PEER_VERSION.release))

@@ -37,6 +37,9 @@ export const VERSIONS: Versions = {
   results: {},
 };
 
+/** The release that has introduced the newest version of this build. */
+export const OWN_RELEASE = VERSIONS.releases.at(-1) as string;
+
 /** The version in effect. */
 export interface ClusterVersion {
   readonly number: number;

@@ -53,7 +53,7 @@ export interface StepContext {
 
 /**
  * The second argument of an `undo`, which runs as a step with an `idempotencyKey` of its own.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface UndoContext extends StepContext {
   /** The `idempotencyKey` of the step that is undone. It can find an effect whose value is unknown. */
@@ -69,14 +69,14 @@ export interface StepOptions<Value = unknown> {
    *
    * `value` is the step's value. It is `undefined` if the step has failed or was interrupted, in
    * which case the step may or may not have had its effect.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly undo?: (value: Value | undefined, context: UndoContext) => unknown;
   /**
    * Makes the step a point of no return, also known as a pivot. Once the step has succeeded, nothing
    * that the task has begun so far will be undone. A cancel or a deadline does not abort the step's
    * `signal`. If the step fails or has not begun, the task is undone as usual.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly irreversible?: boolean;
   /**
@@ -100,20 +100,20 @@ export type ChildTask = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' |
 
 /**
  * The options of `runChildren`.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface ChildrenOptions<Value = unknown> {
   /**
    * Like the `undo` of a step. It runs when all children have ended, and gets every child that has
    * started, except for those that have undone their own steps or still owe that.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly undo?: (started: StartedChild<Value>[], context: UndoContext) => unknown;
 }
 
 /**
  * A child whose work the `undo` of `runChildren` must reverse.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface StartedChild<Value = unknown> {
   /** Its position in the list that `runChildren` got. */

@@ -2,11 +2,11 @@
 
 import { type Static, type TSchema, Type } from 'typebox';
 import { NODE_ORDERS } from '../model/nodes/sort-order.js';
-import { PENDING_REASONS, type PendingReason } from '../model/queue.js';
-import { INTERNAL, PREVIEW } from '../model/stability.js';
+import { PENDING_REASONS } from '../model/queue.js';
+import { PREVIEW } from '../model/stability.js';
 import { ABORTED_STEPS_CHOICES } from '../model/steps/history.js';
 import { UNDO_STATES } from '../model/steps/undo.js';
-import { CONDITIONS, FORMER_PENDING_FILTERS } from '../model/tasks/condition.js';
+import { CONDITIONS } from '../model/tasks/condition.js';
 import { FINGERPRINT_PATTERN } from '../model/tasks/error-groups.js';
 import * as backups from './backups/store-schemas.js';
 import * as volumeBackups from './backups/volume-schemas.js';
@@ -85,15 +85,10 @@ const TaskFilterFields = {
     description:
       'Selects tasks by state. `unfinished` means pending, assigned or running. `retrying` selects the tasks that wait for another try after a failed attempt or step. `backlog`, `delayed`, `suspended` and `blocked` select the pending tasks that the dashboard lists under those names, so `delayed` does not include retrying tasks',
   }),
-  pendingReason: Type.Unsafe<PendingReason>(
-    Type.Union(
-      [Type.Enum([...PENDING_REASONS]), Type.Enum([...FORMER_PENDING_FILTERS], INTERNAL)],
-      {
-        description:
-          'Selects the tasks that are pending for this reason. For a group of reasons, such as `backlog`, use `state`',
-      },
-    ),
-  ),
+  pendingReason: Type.Enum([...PENDING_REASONS], {
+    description:
+      'Selects the tasks that are pending for this reason. For a group of reasons, such as `backlog`, use `state`',
+  }),
   nodeId: Id,
   handler: Id,
   queue: Id,

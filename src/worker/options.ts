@@ -46,7 +46,7 @@ export interface WorkerOptions {
   readonly secrets?: string;
   /**
    * The directory for its volumes (docs/guides/volumes.md). Default: `volumes/NODE` in `dataDir`.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly volumes?: string;
   /**
@@ -101,12 +101,12 @@ export interface WorkerOptions {
   /**
    * Whether tasks may run containers, or a policy that says what containers may use. By default,
    * containers are allowed in the same cases as `exec`, and may use everything except grants.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly containers?: boolean | ContainerPolicy;
   /**
    * The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly dockerHost?: string;
   /**
@@ -119,27 +119,27 @@ export interface WorkerOptions {
   /**
    * The name or IP address at which others reach the instances of services on this machine.
    * Default: the address from which it reaches the managers.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly advertise?: string;
   /**
    * The IP address at which containers publish their ports. Default: the advertised address.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly bindAddress?: string;
   /**
    * The first and the last port for the instances of services. Default: `[20000, 32000]`.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly portRange?: readonly [first: number, last: number];
   /**
    * The static ports below 1024 that services may have, or null for any. Default: none.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly allowPorts?: readonly number[] | null;
   /**
    * Whether `services.exec` may run commands in its instances. Default: false.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly allowServiceExec?: boolean;
   /**
@@ -188,7 +188,7 @@ export interface WorkerOptions {
   /**
    * How long an image that this worker has pulled stays after its last use, if no kept version,
    * unfinished task or schedule needs it. At most a minute on a nearly full disk. Default: `1h`.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly imageRetention?: number | string;
   /** @internal For tests: replaces the measurement of the machine. */
@@ -334,14 +334,14 @@ export interface WorkerCloseOptions {
   /**
    * Leaves the containers of services running, for the next worker with the same `dataDir` to
    * adopt. Default: false.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly keepContainers?: boolean;
   /**
    * Set this if no other node can run the instances of services. The instances then stop as soon as
    * the tasks have ended, without waiting for a replacement or for their `shutdownDelay`. Default:
    * false.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly isLastNode?: boolean;
 }

@@ -128,7 +128,7 @@ export class Worker {
 
   /**
    * Whether tasks may run containers here and the container engine responds.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   get runsContainers(): boolean {
     return this.#parts.runsContainers;

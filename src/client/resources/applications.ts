@@ -8,7 +8,7 @@ import { type DeploymentOptions, waitForDeployment } from '../services/deploymen
 
 /**
  * An application, with the ids of what it owns and the caller can see.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface ApplicationView {
   /** The `name` in its file. */
@@ -28,33 +28,33 @@ export interface ApplyOptions {
   /**
    * Removes the services and schedules that are no longer in the application's manifest. Volumes
    * are never removed.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly prune?: boolean | undefined;
   /**
    * What to do if something with the same name already exists and belongs to no application. With
    * true, the application takes it over. With false, the application creates its own beside it. By
    * default, the manifest is refused.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly adopt?: boolean | undefined;
   /**
    * Allows changing a service that has a volume, even if the service was applied from another
    * manifest without a name.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly replace?: boolean | undefined;
   /**
    * Identifies this manifest among the manifests without a name, so that it can change its own
    * services with volumes without `replace`. `quorate apply` passes the path of the file.
-   * @beta This is a preview, which may change in any release.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly source?: string | undefined;
 }
 
 /**
  * `client.applications`: what `client.apply` has created from manifests with a name.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export class ApplicationsApi {
   readonly #caller: Caller;

@@ -8,7 +8,7 @@ import type { List } from '../list.js';
 /**
  * `client.secrets`: the secrets of applications (docs/guides/secrets.md). No call returns a value.
  * A change needs the role execute for the whole application.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export class SecretsApi {
   readonly #caller: Caller;

@@ -17,7 +17,7 @@ import { expandDefinition } from '../short-forms.js';
 
 /**
  * `client.services`: programs and containers that are kept running.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export class ServicesApi {
   readonly #caller: Caller;

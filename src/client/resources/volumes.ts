@@ -10,7 +10,7 @@ import type { OperationResult } from '../transport/retry.js';
 
 /**
  * For the calls that wait for a task which backs up or restores volumes.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface VolumeTaskOptions {
   /** Called with the id of the task, with which you can read the task's log or cancel the task. */
@@ -62,7 +62,7 @@ export function listRestoreWarnings({ result }: Pick<TaskView, 'result'>): strin
 
 /**
  * `client.volumes`: named directories whose data outlives a task.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export class VolumesApi {
   readonly #caller: Caller;

@@ -12,7 +12,7 @@ import { POLL_MS, refresh } from './rollout.js';
 
 /**
  * The options of `applications.waitFor`.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface DeploymentOptions {
   /** The number of the deployment, as `apply` returned it. Default: the latest deployment. */
@@ -27,7 +27,7 @@ export interface DeploymentOptions {
 
 /**
  * A deployment has failed, was superseded by another, or did not end in time.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export class DeploymentError extends QuorateError {
   /** The deployment at that time. `failure` has the cause, and `changes` says what runs now. */

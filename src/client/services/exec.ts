@@ -16,7 +16,7 @@ import { isRequestAtFault } from '../transport/response.js';
 /**
  * A destination for output, such as a Node.js stream. The command waits while the writer is busy.
  * The writer is not closed when the command ends.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface ExecWriter {
   /** Must call `done` when it can take more, or with an error, which kills the command. */
@@ -25,7 +25,7 @@ export interface ExecWriter {
 
 /**
  * The options of `services.exec`.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface ExecOptions {
   /**
@@ -49,7 +49,7 @@ export interface ExecOptions {
 
 /**
  * How a command in an instance has ended.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface ExecResult {
   /** The instance in which it ran. */

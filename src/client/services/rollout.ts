@@ -14,7 +14,7 @@ import { parseDurationOption } from '../duration.js';
 
 /**
  * The options of `services.waitFor`.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface RolloutOptions {
   /** The version to wait for, as `apply` returned it. Default: that of the latest rollout. */
@@ -29,7 +29,7 @@ export interface RolloutOptions {
 
 /**
  * A rollout has failed, was replaced by another, or did not end in time.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export class RolloutError extends QuorateError {
   /** The service at that time. `rollout.failure` has the output of the instance that failed. */

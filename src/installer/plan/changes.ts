@@ -12,7 +12,7 @@
 
 import { majority } from '../../../raft/quorum.js';
 import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_DATA_VERSION } from '../../model/versions.js';
+import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION, OWN_RELEASE } from '../../model/versions.js';
 import type { Machine } from '../cluster-file.js';
 import { runsManager, runsWorker } from '../layout.js';
 import { getApiUrl, listChangedSettings, listManagerHosts } from '../settings.js';
@@ -331,12 +331,28 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
   )
     yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data with a backup: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
 
+  yield* checkSkippedRelease(situation);
+
   const voters = cluster.managers.filter(isVoter);
   const unreachedVoters = voters.filter(({ name }) => !isReached(situation, name));
   if (voters.length - unreachedVoters.length < majority(voters.length))
     yield `These managers of the cluster are missing from the file, or cannot be reached: ${listNames(unreachedVoters)}. A run needs a majority of the managers' machines, so that two runs cannot change the cluster at once.`;
 
   yield* checkIdentities(reached, cluster);
+}
+
+/** Machines restart one at a time, so the new release would have to run beside the old release. */
+function* checkSkippedRelease({ reached, unreached, version }: Situation): Iterable<string> {
+  const isOnlyMachine = reached.length + unreached.length === 1;
+  if (isOnlyMachine || isOlderRelease(version, OWN_RELEASE)) return;
+
+  const { release: previous } = OLDEST_PEER_VERSION;
+  const outdated = reached.filter(({ facts: { unit, started } }) => {
+    const isRunning = unit.state === 'running' && started !== null;
+    return isRunning && isOlderRelease(getVersion(started.release), previous);
+  });
+  if (outdated.length > 0)
+    yield `These machines run a release that cannot work beside ${version}: ${listNames(outdated)}. Upgrade one release at a time: name ${previous} as the package first, and ${version} in the next run.`;
 }
 
 /** Yields a sentence for each name, role or address that conflicts with a member of the cluster. */

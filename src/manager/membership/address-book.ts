@@ -61,7 +61,7 @@ export const hasJoined = ({ key }: ManagerEntry): boolean => key !== '';
 /** The learners that an operator has promoted, and that neither vote yet nor are being replaced. */
 export const listPromoted = ({ managers }: AddressBook, voters: readonly ServerId[]): ServerId[] =>
   managers
-    // A leader of 0.12.0 does not clear `isPromoted` when it demotes a manager.
+    // In a book that 0.12.0 has stored, a demoted manager can still have `isPromoted`.
     .filter(({ id, votes, isPromoted }) => votes && isPromoted === true && !voters.includes(id))
     .map(({ id }) => id)
     .filter((id) => !managers.some(({ replaces }) => replaces === id));

@@ -75,7 +75,7 @@ export interface MachineStatus {
    * since the sender started.
    */
   readonly proxySilentMs?: number;
-  /** The managers with which the sender has no contact. Absent if there are none, and in 0.12.0. */
+  /** The managers with which the sender has no contact. Absent if there are none. */
   readonly missingLinks?: readonly ServerId[];
 }
 

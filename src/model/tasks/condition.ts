@@ -94,20 +94,3 @@ export function matchesCondition(
   const isRetryBackoff = reason === 'backoff' && isRetrying;
   return !isRetryBackoff && conditionOf(reason) === condition;
 }
-
-/** The conditions that clients of 0.12.0 send as `pendingReason`. Newer clients use `state`. */
-export const FORMER_PENDING_FILTERS = ['backlog', 'delayed', 'retrying'] as const;
-export type PendingFilter = PendingReason | (typeof FORMER_PENDING_FILTERS)[number];
-
-/**
- * Whether a pending task matches a filter such as `pendingReason=limit`. In this filter, `delayed`
- * simply means `scheduled` or `backoff`, so it also matches the backoff after a failure.
- */
-export function matchesPendingFilter(
-  filter: PendingFilter,
-  reason: PendingReason,
-  isRetrying = false,
-): boolean {
-  if (filter === 'retrying') return isRetrying;
-  return filter === reason || filter === conditionOf(reason);
-}

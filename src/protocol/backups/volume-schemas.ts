@@ -69,7 +69,7 @@ export const VolumeDefinitionSchema = Closed({
 });
 /**
  * The settings of a volume in a file.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type VolumeDefinition = Static<typeof VolumeDefinitionSchema>;
 
@@ -101,7 +101,7 @@ export const VolumeBackupStatusSchema = Type.Object({
 });
 /**
  * The state of the backups of a volume, with its last good backup.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type VolumeBackupStatus = Static<typeof VolumeBackupStatusSchema>;
 
@@ -184,7 +184,7 @@ export const RestorePlanSchema = Type.Object({
 });
 /**
  * What a restore of a volume would do.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type RestorePlan = Static<typeof RestorePlanSchema>;
 

@@ -71,7 +71,7 @@ export const DeploymentViewSchema = Type.Object({
 });
 /**
  * The changes of one `apply` or rollback to an application, and their outcome.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type DeploymentView = Static<typeof DeploymentViewSchema>;
 

@@ -18,7 +18,7 @@ const Cells = Type.Integer({ minimum: 1, maximum: 65_535 });
 const TerminalSizeSchema = Closed({ columns: Cells, rows: Cells });
 /**
  * The size of a terminal, in characters.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type TerminalSize = Static<typeof TerminalSizeSchema>;
 

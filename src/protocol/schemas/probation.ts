@@ -42,6 +42,6 @@ export const ProbationViewSchema = Type.Object(
 );
 /**
  * How each handler has done on the new version of a service that runs workers.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type ProbationView = Static<typeof ProbationViewSchema>;

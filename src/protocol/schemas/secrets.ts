@@ -32,7 +32,7 @@ export const SecretViewSchema = Type.Object({
 });
 /**
  * A secret of an application. No response has its value.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type SecretView = Static<typeof SecretViewSchema>;
 
@@ -65,7 +65,7 @@ export const SetSecretsResultSchema = Type.Object({
 });
 /**
  * The secrets that were set, and which of them have changed.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type SetSecretsResult = Static<typeof SetSecretsResultSchema>;
 

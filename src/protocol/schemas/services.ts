@@ -278,7 +278,7 @@ export const ServiceDefinitionSchema = OptionalFields(
 );
 /**
  * A service as it is written in a file (docs/guides/services.md).
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type ServiceDefinition = Static<typeof ServiceDefinitionSchema>;
 
@@ -467,7 +467,7 @@ const InstanceViewSchema = Type.Object({
 });
 /**
  * One instance of a service.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type InstanceView = Static<typeof InstanceViewSchema>;
 
@@ -565,7 +565,7 @@ const ServiceSummarySchema = Type.Object({
 });
 /**
  * The state of a service, without its instances.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type ServiceSummary = Static<typeof ServiceSummarySchema>;
 
@@ -596,7 +596,7 @@ export const ServiceViewSchema = Type.Object({
 });
 /**
  * A service with its definition, instances and latest failures.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type ServiceView = Static<typeof ServiceViewSchema>;
 
@@ -614,7 +614,7 @@ const EndpointSchema = Type.Object({
 });
 /**
  * Where a healthy instance listens.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type ServiceEndpoint = Static<typeof EndpointSchema>;
 export const EndpointsResponseSchema = Type.Object({ endpoints: Type.Array(EndpointSchema) });

@@ -65,7 +65,7 @@ export const ServiceUsageSchema = Type.Object({
 });
 /**
  * The sums over the measured instances of a service. All figures are null if none is measured.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type ServiceUsage = Static<typeof ServiceUsageSchema>;
 

@@ -59,7 +59,7 @@ export const SetAsideCopySchema = Type.Object({
 const SetAsideViewSchema = Type.Object({ ...SetAsideCopySchema.properties, nodeId: Type.String() });
 /**
  * The data of a volume that was replaced. It stays on its node until somebody deletes it.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type SetAsideView = Static<typeof SetAsideViewSchema>;
 
@@ -76,7 +76,7 @@ export const VolumeDeletionSchema = Type.Object({
 });
 /**
  * What has become of the files of a deleted volume.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type VolumeDeletion = Static<typeof VolumeDeletionSchema>;
 export const DeleteVolumeResponseSchema = Type.Object({
@@ -111,7 +111,7 @@ export const VolumeViewSchema = Type.Object({
 });
 /**
  * A directory of one node that outlives the tasks which mount it.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export type VolumeView = Static<typeof VolumeViewSchema>;
 

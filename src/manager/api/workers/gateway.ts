@@ -6,7 +6,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { parseDocument } from '../../../model/util/json-numbers.js';
-import { VERSIONS } from '../../../model/versions.js';
+import { OWN_RELEASE } from '../../../model/versions.js';
 import type { ClusterRef } from '../../../protocol/cluster-timeline.js';
 import {
   API_ERRORS,
@@ -44,7 +44,7 @@ import { compileValidator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
 
 const toLeaderMessage = (leader: LeaderInfo): string =>
-  JSON.stringify({ leader, release: VERSIONS.releases.at(-1) });
+  JSON.stringify({ leader, release: OWN_RELEASE });
 
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;

@@ -149,7 +149,8 @@ export class LeaderRole {
 
   /**
    * Makes `setVersion` the first command of a new log, ahead of any requests that have waited for
-   * the first leader. A cluster whose upgrades are disabled begins at the version of the previous release.
+   * the first leader. A cluster whose upgrades are disabled begins at the version of the previous
+   * release.
    */
   #queueFirstVersion(): void {
     const { config, members, proposals, clock } = this.#options;

@@ -16,7 +16,7 @@ import type { ContainerRun } from '../../../model/task.js';
 
 /**
  * What the containers of tasks may use on this machine.
- * @beta This is a preview, which may change in any release.
+ * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface ContainerPolicy {
   /** The directories from which containers may mount files and directories, or null for any. */

@@ -285,6 +285,21 @@ t.test(
   },
 );
 
+t.test('a rolling upgrade cannot skip a release', async (t) => {
+  const clusterVersion = { number: 9, release: '0.12.0', next: null };
+  const runs = (release: string) => ({ started: { release, settings: '' } });
+  const upgrade = (members: string, to: string, worker = runs('0.12.0-aaaa')) => {
+    const facts = { a1: runs('0.13.0-aaaa'), w2: worker, a3: runs('0.12.0-aaaa') };
+    return plan({ members, clusterVersion, facts, release: `${to}-cccc` });
+  };
+
+  t.match(upgrade('a1 w2', '0.14.0'), refused('beside 0.14.0: w2. Upgrade one release at a time'));
+  t.match(upgrade('a1 w2', '0.13.0'), { refusals: [] });
+  t.match(upgrade('a1 w2', '0.14.0', runs('0.13.0-aaaa')), { refusals: [] });
+  t.match(upgrade('a1 w2', '0.14.0', { ...runs('0.12.0-aaaa'), ...STOPPED }), { refusals: [] });
+  t.match(upgrade('a3', '0.14.0'), { refusals: [] }, 'a single machine runs beside nothing');
+});
+
 t.test(
   'the restart that an interrupted run has begun is confirmed before the next one',
   async (t) => {

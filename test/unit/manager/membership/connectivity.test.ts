@@ -78,7 +78,7 @@ t.test('one end is enough to report a cut, in either direction', async (t) => {
   for (const isOutgoing of [true, false]) {
     const { sim, followers, mayStop } = await open(3);
     const [current, old] = followers;
-    // A manager of 0.12.0 sends no missing links.
+    // One of the two managers does not report its missing links.
     const transport = sim.network.links.get(nameOf(old));
     if (transport === undefined) throw new Error('the follower has no transport');
     const send = transport.sendMachineStatus.bind(transport);

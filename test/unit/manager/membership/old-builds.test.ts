@@ -1,32 +1,44 @@
 /** Managers whose releases cannot share a cluster are refused before either changes anything. */
 import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.js';
-import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
+import { getNewestVersion, OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import type { Transport } from '../../../../src/protocol/transport.js';
 import t from '../../../support/exact-tap.js';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 import { SimRandom } from '../../../support/simulated/random.js';
 
-t.test('a build that does not know the cluster version is not admitted', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 3 });
+const TOO_OLD = { code: 'invalidRequest', message: /older than Quorate 0\.13\.0.*#skip-releases/ };
+
+const join = (sim: VirtualCluster, build: object) => {
   const addresses = { peer: 'm4:7201', api: 'http://m4:7101' };
   const manager = { clusterId: 'virtual', name: 'm4', key: 'k', labels: {}, ...addresses };
-  const join = (build: object) =>
-    sim.wait(sim.call(sim.leader, 'joinCluster', { body: { ...manager, ...build } }));
-  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.13\.0 or a newer/ };
+  return sim.wait(sim.call(sim.leader, 'joinCluster', { body: { ...manager, ...build } }));
+};
 
-  await t.rejects(join({}), refusal);
-  await t.rejects(join({ maxVersion: getNewestVersion(VERSIONS) - 1 }), refusal);
+t.test('0.12.0 is not admitted, even if the cluster still has its version', async (t) => {
+  const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
+  sim.leader.replica.state.version = OLDEST_DATA_VERSION;
+
+  await t.rejects(join(sim, { maxVersion: 9 }), TOO_OLD);
+  await t.resolves(join(sim, { maxVersion: 10 }));
+});
+
+t.test('a build that does not know the cluster version is not admitted', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.14\.0 or a newer/ };
+
+  await t.rejects(join(sim, {}), TOO_OLD);
+  await t.rejects(join(sim, { maxVersion: getNewestVersion(VERSIONS) - 1 }), refusal);
   t.equal(sim.leader.replica.members.managers.length, 3);
 
-  await t.resolves(join({ maxVersion: getNewestVersion(VERSIONS) }));
+  await t.resolves(join(sim, { maxVersion: getNewestVersion(VERSIONS) }));
 });
 
 t.test('this build does not prepare to join a cluster of an unsupported release', async (t) => {
-  const response = { name: 'm1', clusterId: 'old', version: '0.11.0' };
+  const response = { name: 'm1', clusterId: 'old', version: '0.12.0' };
   const transport = { call: async () => ({ kind: 'ok', response }) } as unknown as Transport;
 
   await t.rejects(createJoinIntent(transport, 'http://m1:7101', new SimRandom(1)), {
     code: 'invalidRequest',
-    message: /m1 at http:\/\/m1:7101 runs Quorate 0\.11\.0/,
+    message: /m1 at http:\/\/m1:7101 runs Quorate 0\.12\.0.*#skip-releases/,
   });
 });

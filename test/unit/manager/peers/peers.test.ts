@@ -8,6 +8,7 @@
  * The book names the *timeline*, whose number rises with each recovery. Here the timeline has the
  * number 2 and the nonce `test`.
  */
+
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -31,6 +32,7 @@ import {
 } from '../../../../src/manager/peers/peers.js';
 import type { TransportEvents } from '../../../../src/manager/peers/transport.js';
 import type { Endpoint } from '../../../../src/manager/shared/config.js';
+import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
 import { PeerStore } from '../../../../storage/peer-book.js';
 import t from '../../../support/exact-tap.js';
 import { directoryOf, founded } from '../../../support/manager/bootstrapped.js';
@@ -83,7 +85,7 @@ const startOf = (number: number, nonce: string) => ({
   ),
 });
 const HANDSHAKE = {
-  maxVersion: 9,
+  maxVersion: getNewestVersion(VERSIONS),
   clusterId: 'c',
   serverId: 2,
   name: 'm2',

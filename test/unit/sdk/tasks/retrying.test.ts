@@ -194,11 +194,8 @@ t.test(
     });
 
     t.same(await listIds({ state: 'retrying' }), ['slow']);
-    t.same(await listIds({ pendingReason: 'retrying' as never }), ['slow']);
-    // As a state, `delayed` excludes tasks that back off after a failure. Clients of 0.12.0 also send
-    // it as a reason, which includes them.
+    // As a state, `delayed` excludes tasks that back off after a failure.
     t.same(await listIds({ state: 'delayed' }), ['later', 'postponed']);
-    t.same(await listIds({ pendingReason: 'delayed' as never }), ['later', 'postponed', 'slow']);
     t.equal((await client.getErrorGroups({ state: 'retrying', since: cluster.now() })).count, 0);
 
     await client.cancelTasks({ state: 'retrying' });

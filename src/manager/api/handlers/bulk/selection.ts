@@ -12,11 +12,7 @@ import type { TaskEntry } from '../../../../cluster/state/state.js';
 import { canSee, scopeOf } from '../../../../model/access/scope.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import type { FullTask, Task, TaskState } from '../../../../model/task.js';
-import {
-  isCondition,
-  matchesCondition,
-  matchesPendingFilter,
-} from '../../../../model/tasks/condition.js';
+import { isCondition, matchesCondition } from '../../../../model/tasks/condition.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
@@ -159,7 +155,7 @@ export class Selection {
     const isRetrying = false;
     // The filter's `state` may also be a condition, such as `backlog` or `delayed`.
     if (isCondition(state) && !matchesCondition(state, reason, isRetrying)) return false;
-    return pendingReason === undefined || matchesPendingFilter(pendingReason, reason);
+    return pendingReason === undefined || pendingReason === reason;
   }
 
   #matchesSchedule(read: () => FullTask): boolean {

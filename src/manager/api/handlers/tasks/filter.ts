@@ -1,7 +1,7 @@
 import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.js';
 import type { Scope } from '../../../../model/access/scope.js';
 import { type ClockSegment, toClusterTime } from '../../../../model/dates.js';
-import { isCondition, type PendingFilter } from '../../../../model/tasks/condition.js';
+import { isCondition } from '../../../../model/tasks/condition.js';
 import { getSelectedKind } from '../../../../model/tasks/kind.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
@@ -14,13 +14,12 @@ export function taskFilter(
   scope: Scope,
 ): TaskQuery {
   const { nodeId, handler, queue, group, key, label, since, until, text } = query;
-  const pendingFilter = query.pendingReason as PendingFilter | undefined;
   return {
     scope,
     kind: getSelectedKind(query),
     serviceId: query.serviceId ?? null,
     state: parseState(query),
-    isRetrying: query.state === 'retrying' || pendingFilter === 'retrying',
+    isRetrying: query.state === 'retrying',
     nodeId: nodeId ?? null,
     handler: handler ?? null,
     queue: queue ?? null,

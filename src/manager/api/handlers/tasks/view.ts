@@ -13,11 +13,7 @@ import { toWallTime } from '../../../../model/dates.js';
 import { taskId as toTaskId } from '../../../../model/ids.js';
 import type { PendingReason } from '../../../../model/queue.js';
 import { FINISHED, type Task } from '../../../../model/task.js';
-import {
-  isCondition,
-  matchesCondition,
-  matchesPendingFilter,
-} from '../../../../model/tasks/condition.js';
+import { isCondition, matchesCondition } from '../../../../model/tasks/condition.js';
 import { summarizeError } from '../../../../model/tasks/error-text.js';
 import type { QueryOf } from '../../../../protocol/http.js';
 import type { TaskView } from '../../../../protocol/schemas/tasks.js';
@@ -43,8 +39,7 @@ export function createWaitTest(
     const reason = status.state === 'pending' ? getPendingReason(replica, id) : null;
     const retries = isRetrying(replica.state, id);
     if (isCondition(state) && !matchesCondition(state, reason, retries)) return false;
-    if (pendingReason === undefined) return true;
-    return reason !== null && matchesPendingFilter(pendingReason, reason, retries);
+    return pendingReason === undefined || pendingReason === reason;
   };
 }
 

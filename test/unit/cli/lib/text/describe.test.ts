@@ -2,14 +2,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatConditionNote } from '../../../../../src/cli/lib/text/describe.js';
-import { PENDING_REASONS } from '../../../../../src/model/queue.js';
 import type { AttemptOutcome } from '../../../../../src/model/task.js';
 import { getShownAttempt, groupRuns } from '../../../../../src/model/tasks/attempts.js';
-import {
-  listReasons,
-  matchesPendingFilter,
-  PENDING_CONDITIONS,
-} from '../../../../../src/model/tasks/condition.js';
+import { listReasons, PENDING_CONDITIONS } from '../../../../../src/model/tasks/condition.js';
 import { getPosition, layOutAxis, type Period } from '../../../../../src/model/text/time-axis.js';
 import t from '../../../../support/exact-tap.js';
 import { packageRoot } from '../../../../support/package-root.js';
@@ -21,11 +16,6 @@ t.test('pending tasks have the names of concepts.md', async (t) => {
   t.same(
     rows.map(([, name, reasons]) => [name, reasons?.match(/\w+/g)]),
     PENDING_CONDITIONS.map((name) => [name, listReasons(name)]),
-  );
-
-  t.same(
-    PENDING_REASONS.filter((reason) => matchesPendingFilter('delayed', reason)),
-    ['scheduled', 'backoff'],
   );
 
   t.equal(formatConditionNote({ state: 'pending', pendingReason: 'suspended' }), ' (suspended)');

@@ -343,19 +343,17 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
   };
 
   t.same(await list({ state: 'backlog' }), ['due', 'held']);
-  t.same(await list({ pendingReason: 'backlog' as never }), ['due', 'held'], 'as 0.12.0 asks');
   t.same(await list({ pendingReason: 'paused', state: 'pending' }), ['held']);
   t.same(await list({ pendingReason: 'dependency' }), ['next']);
   t.equal((await list({ pendingReason: 'scheduled' })).length, 5);
   await t.rejects(list({ pendingReason: 'limit', state: 'failed' }), { code: 'invalidRequest' });
 });
 
-t.test('pendingReason accepts the groups that 0.12.0 sends, but does not offer them', async (t) => {
+t.test('pendingReason takes no group of reasons', async (t) => {
   const parse = (pendingReason: string) =>
     getInputParser('listTasks')({ params: {}, query: { pendingReason }, body: null }).query;
   for (const group of ['backlog', 'delayed', 'retrying'])
-    t.same(parse(group), { pendingReason: group });
-  t.throws(() => parse('other'), { message: /one of (?!.*backlog).*limit/ });
+    t.throws(() => parse(group), { message: /expected one of scheduled/ });
 });
 
 t.test(

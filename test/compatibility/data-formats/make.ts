@@ -2,7 +2,6 @@
  * Writes this build's data directories as a set of fixtures for later builds. Each set is made once
  * and never changed. Usage: node dist/test/compatibility/data-formats/make.js NAME
  */
-import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -20,8 +19,8 @@ import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import { configOf, founded } from '../../support/manager/bootstrapped.js';
-import { packageRoot } from '../../support/package-root.js';
 import { waitUntil } from '../../support/wait.js';
+import { FIXTURES, pack } from './archives.js';
 import { dumpDirectory } from './dump.js';
 import { playStory } from './story.js';
 
@@ -93,17 +92,7 @@ export async function writeFixtures(target: string, name: string): Promise<void>
     cpSync(pathOf('backup'), join(target, 'backup'));
     writeFileSync(join(target, 'recovery-key'), `${recoveryKey.text}\n`);
     for (const directory of ['killed', 'stopped', 'recovered', 'restored']) {
-      execFileSync('tar', [
-        '--create',
-        '--gzip',
-        '--owner=0',
-        '--group=0',
-        '--file',
-        join(target, `${directory}.tar.gz`),
-        '--directory',
-        folder,
-        directory,
-      ]);
+      pack(join(target, `${directory}.tar.gz`), folder, [directory]);
       writeFileSync(
         join(target, `${directory}.json.gz`),
         gzipSync(`${JSON.stringify(await dumpDirectory(pathOf(directory)), null, 1)}\n`),
@@ -120,7 +109,7 @@ if (process.argv[1] === import.meta.filename) {
   if (name === undefined || !/^[\w.-]+$/.test(name))
     throw new Error('name the set after the release that this build will become');
 
-  const target = join(packageRoot(), 'test/fixtures', name);
+  const target = join(FIXTURES, name);
   if (existsSync(target))
     throw new Error(
       `${target} already exists: a set must never change, because later builds are tested against it`,

@@ -7,7 +7,7 @@ export type Release = 'old' | 'new';
 
 export const toOtherRelease = (release: Release): Release => (release === 'old' ? 'new' : 'old');
 
-function getBuild(variable: string): string {
+export function getBuild(variable: string): string {
   const folder = process.env[variable];
   if (folder === undefined)
     throw new Error(`set ${variable} to a built clone, or run make check ONLY=upgrade-baseline`);

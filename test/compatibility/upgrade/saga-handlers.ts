@@ -9,7 +9,7 @@ export interface SagaEffect {
   readonly taskId: string;
   readonly epoch: number;
   readonly name: string;
-  /** The release of the worker, such as 0.12.0. */
+  /** The release of the worker, such as 0.13.0. */
   readonly version: string;
 }
 
@@ -20,11 +20,6 @@ export interface Trip {
   /** What happens to the `undo` of the hotel on the release `first`. */
   readonly obstacle?: 'hang' | 'outage' | 'bug';
   readonly first?: string;
-}
-
-export interface Parcel {
-  /** This release runs the application's previous code, which does not say `irreversible`. */
-  readonly versionWithoutOption?: string;
 }
 
 const PACKAGE = join(import.meta.dirname, 'quorate');
@@ -72,9 +67,9 @@ export default {
     if (trip.fails) throw new NonRetryableError('no visa');
   },
 
-  async parcel({ versionWithoutOption }: Parcel, context: HandlerContext) {
+  async parcel(_: null, context: HandlerContext) {
     await book(context, 'charge');
-    await book(context, 'ship', version === versionWithoutOption ? {} : { irreversible: true });
+    await book(context, 'ship', { irreversible: true });
     await book(context, 'insure');
     await context.waitForSignal('go');
     throw new NonRetryableError('no such address');

@@ -67,8 +67,6 @@ const CROSSINGS: Record<string, Crossing> = {
   'keeps retrying an undo': {
     ...BEING_UNDONE,
     trip: { fails: true, obstacle: 'outage' },
-    // In 0.12.0, an `undo` has the options of its task.
-    options: { maxAttempts: 1000, backoff: { delay: '2s', maxDelay: '2s' } },
     // The retry only cuts a long backoff short, and is refused if the saga has continued already.
     resume: (client, id) => client.retry(id).catch(() => {}),
   },

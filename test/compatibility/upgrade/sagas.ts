@@ -8,7 +8,7 @@ import { quorate } from '../../chaos/upgrade.js';
 import { temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
-import { Parcels } from './irreversible.js';
+import { failParcel, shipParcel } from './irreversible.js';
 import { importSdk, Machine, type Release, toOtherRelease } from './machine.js';
 import { readSagaFile, SagaWorkload } from './saga-workload.js';
 import { repeat } from './workload.js';
@@ -80,17 +80,16 @@ async function checkSagas(t: Test): Promise<void> {
   const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials });
   t.teardown(() => client.close());
   const sagas = new SagaWorkload(client, () => readSagaFile(folder));
-  const parcels = new Parcels(sagas);
-  const checkRefusals = () =>
-    forEachWorker((node, release) => parcels.checkRefusal(t, node, release));
   const stopLoad = repeat(t, 250, () => sagas.addLoad());
 
   const cross = async (what: string, change: () => Promise<unknown>): Promise<void> => {
     t.comment(`at ${process.uptime().toFixed()} s: ${what}`);
     await forEachWorker((node, release) => sagas.begin(release, node));
+    const parcels = await Promise.all([...workers.keys()].map((node) => shipParcel(sagas, node)));
     await change();
     await forEachWorker((node, release) => changeWorker(node, toOtherRelease(release)));
     await sagas.resume(t);
+    for (const id of parcels) await failParcel(t, sagas, id);
   };
   const verify = async (): Promise<void> =>
     void t.match(JSON.parse(await run('verify', '--json')), { outcome: 'consistent' });
@@ -100,21 +99,11 @@ async function checkSagas(t: Test): Promise<void> {
       const leader = await cluster.leader();
       for (const id of MANAGERS.filter((id) => id !== leader)) await changeManager(id, release);
       // The leader and its followers have now applied the same sagas with different releases.
-      await checkRefusals();
       await verify();
       await changeManager(leader, release);
     });
 
-  await checkRefusals();
   await cross('the upgrade is finished', () => run('upgrade', 'finish'));
-
-  await forEachWorker(async (node, release) => {
-    if (release === 'old') {
-      await parcels.checkRefusal(t, node, release);
-      await changeWorker(node, 'new');
-    }
-    await parcels.checkShipping(t, node, (next) => changeWorker(node, next));
-  });
 
   const { count, errors } = await stopLoad();
   t.same(errors.slice(0, 10), [], `${errors.length} of ${count} rounds of submits have failed`);

@@ -123,14 +123,13 @@ async function checkRollback(t: Test): Promise<void> {
   t.equal((await client.getTask('hung')).attempts.length, 1, 'one attempt has hung throughout');
 }
 
-/** 0.12.0 does not know the codes `undoOutstanding` and `managerLinkBroken`. */
-async function checkUnknownAlert(t: Test): Promise<void> {
+async function checkOutstandingUndo(t: Test): Promise<void> {
   const { cluster, workerMachine, listReceived, setChannel, changeRelease, skipTimeUntil } =
     await startCluster(t, 'saga-handlers.js');
   const { client } = cluster;
   const checkOldCommands = async (): Promise<void> => {
     t.match(await quorate(workerMachine, cluster, ['status']), { stdout: /m1/, stderr: '' });
-    t.match(await quorate(workerMachine, cluster, ['notify']), { code: 0, stdout: /ops/ });
+    t.match(await quorate(workerMachine, cluster, ['channels']), { code: 0, stdout: /ops/ });
   };
 
   const trip: Trip = { fails: true, obstacle: 'bug', first: readReleaseNumber('old') };
@@ -157,5 +156,5 @@ t.test('a channel survives a rollback while a queue is stalled', { timeout: 0 },
 t.test(
   'a channel survives a rollback while an undoing is outstanding',
   { timeout: 0 },
-  checkUnknownAlert,
+  checkOutstandingUndo,
 );

@@ -1,0 +1,30 @@
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { VERSIONS } from '../../../src/model/versions.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import type { Test } from '../../support/exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+
+export const FIXTURES = join(packageRoot(), 'test/fixtures');
+
+/** The releases that must have a set. Only the changelog says whether the newest is finished. */
+export function listReleased(): string[] {
+  const changelog = readFileSync(join(packageRoot(), 'CHANGELOG.md'), 'utf8');
+  return VERSIONS.releases.filter(
+    (release) => !changelog.includes(`## ${release}\n\nNot released yet.`),
+  );
+}
+
+/** Writes the entries `names` of a folder to an archive. */
+export function pack(archive: string, folder: string, names: readonly string[]): void {
+  mkdirSync(dirname(archive), { recursive: true });
+  execFileSync('tar', ['-czf', archive, '--numeric-owner', '-C', folder, ...names]);
+}
+
+/** Returns a folder with the contents of the archive, which is gone after the test. */
+export function unpack(t: Test, archive: string): string {
+  const folder = temporary(t);
+  execFileSync('tar', ['-xzf', archive, '-C', folder]);
+  return folder;
+}

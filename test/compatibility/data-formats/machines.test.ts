@@ -1,0 +1,46 @@
+/** This build opens what a killed agent and a killed worker of each release have left behind. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { PutObjectCommand } from '@aws-sdk/client-s3';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
+import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.js';
+import { cli } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+import { FIXTURES, listReleased, unpack } from './archives.js';
+import { checkMachineStory, SERVICE_VOLUMES } from './machine-story.js';
+import { NODES, startMachines, toTextFile } from './machines.js';
+
+for (const release of listReleased())
+  t.test(`the machines of ${release}`, async (t) => {
+    const folder = unpack(t, join(FIXTURES, release, 'machines.tar.gz'));
+    const { client, dataDir, stop } = await startMachines(t, { build: packageRoot(), folder });
+    await checkMachineStory(t, client, { nodes: NODES, release });
+
+    await client.cluster.finishUpgrade();
+    t.match(await client.cluster.get(), { clusterVersion: { number: getNewestVersion(VERSIONS) } });
+
+    await t.test('its backups of volumes', { skip: skipWithout('minio') }, async (t) => {
+      const { s3, address, credentials } = await startStore(t, 'minio');
+      const objects = JSON.parse(readFileSync(join(folder, 'store.json'), 'utf8'));
+      for (const { base64, ...object } of objects) {
+        const Body = Buffer.from(base64, 'base64');
+        await s3.send(new PutObjectCommand({ Bucket: BUCKET, Body, ...object }));
+      }
+
+      const keyFile = join(folder, 'recovery-key');
+      const recoveryKey = readFileSync(keyFile, 'utf8');
+      for (const volume of SERVICE_VOLUMES) writeFileSync(toTextFile(folder, volume), 'lost');
+      // The pause keeps this build from making newer backups, which the restore would prefer.
+      await client.cluster.pause();
+      await client.backups.setStore({ ...address, credentials, recoveryKey });
+
+      const flags = ['--managers', dataDir, '--recovery-key-file', keyFile, '--yes'];
+      for (const volume of SERVICE_VOLUMES) {
+        t.match(await cli(t, ['volumes', 'restore', volume, ...flags]), { code: 0 });
+        t.match(readFileSync(toTextFile(folder, volume), 'utf8'), /^backed up$/m, volume);
+      }
+    });
+
+    await stop('SIGINT');
+  });

@@ -1,0 +1,132 @@
+/**
+ * Each rule of `apply` has stories that end differently with and without the rule. make-rules.ts
+ * lets the last release without the rule write each story to a data directory.
+ *
+ * A story may use any harness that is built on `Replica`. The story is played at the version of that
+ * release, so it must not assert what only the new rule would do.
+ */
+import type { ReportItem } from '../../../src/model/command.js';
+import { taskId } from '../../../src/model/ids.js';
+import type { Rule } from '../../../src/model/versions.js';
+import { item, submit } from '../../support/cluster/replicas.js';
+import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
+import {
+  A,
+  add,
+  array,
+  children,
+  deleteTask,
+  type Entry,
+  job,
+  retry,
+  times,
+  workflow,
+} from '../../support/cluster/story.js';
+import { MISMATCH, Rollout } from '../../support/probation/rollout.js';
+import { program, serving } from '../../support/services/definitions.js';
+
+/** The rules that `apply` never reads, each with the test of the code that does read it. */
+export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
+  irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
+  queueControlGrants: 'test/integration/manager/access/queue-control.test.ts',
+};
+
+const UNDOABLE: Entry = { kind: 'undoable', name: 'charge' };
+const KEY = { unique: { key: 'seat', onConflict: 'ignore' } } as const;
+
+const startUndoing = () =>
+  new RetryStory().start('a', KEY).append('a', UNDOABLE).end('a', 'failed');
+
+/** `failFast` cancels the member `w:b`, of which `startedId` is running. */
+function stopHalfway(member: ReturnType<typeof job>, startedId: string): void {
+  const flow = workflow('w', job(':a'), member, after(job(':rollback'), ':b', 'ranAndFailed'));
+  const cluster = new RetryStory().accepts(add(withContents(flow, { failFast: true })));
+  cluster.run('w:a').run(startedId).end('w:a', 'failed').end(startedId, 'cancelled');
+}
+
+export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> = {
+  confirmedMismatches: {
+    strikes() {
+      const rollout = Rollout.begin();
+      times(2, () => rollout.strike(MISMATCH));
+    },
+    continued() {
+      const rollout = Rollout.begin().passWoken();
+      rollout.succeed(rollout.run(rollout.mismatch(), 'old'));
+    },
+  },
+
+  withdrawnReplacements: {
+    async returned() {
+      const cluster = await serving([4], program('v1'));
+      cluster.lose('n1');
+      cluster.join('n1');
+    },
+  },
+
+  undoingCountsAsEnded: {
+    key: () => startUndoing().apply(submit('b', KEY)),
+    signal: () => startUndoing().apply({ type: 'signal', taskId: A, name: 'paid', payload: '1' }),
+  },
+
+  undoingCoversAllowedFailures: {
+    retry() {
+      const cluster = new RetryStory().start('a');
+      cluster.append('a', children('a', 'w', job(':0', { allowFailure: true })));
+      cluster.run('w:0').end('w:0', 'failed').append('a', UNDOABLE).end('a', 'failed');
+      cluster.apply({ type: 'retry', taskId: taskId('w:0'), unlessGivenUp: true });
+    },
+    continued() {
+      const cluster = new RetryStory()
+        .start('a')
+        .append('a', { kind: 'note', name: '', payload: '1' });
+      const suspend = { length: 1, nextInputIndex: 0 };
+      const released = item('a', cluster.task('a').status.epoch, 'released');
+      cluster.wait(1).accepts(cluster.reportOf({ ...released, suspend } as ReportItem));
+    },
+  },
+
+  undoingWithoutDependencies: {
+    retry() {
+      const cluster = new RetryStory().start('first').end('first', 'succeeded');
+      cluster.accepts(add(job('a', {}, 'first')));
+      cluster.run('a').append('a', UNDOABLE).end('a', 'failed').run('a').end('a', 'failed');
+      cluster.accepts(deleteTask('first')).apply(retry('a'));
+    },
+  },
+
+  rollbacksAfterFailFast: {
+    member: () => stopHalfway(job(':b'), 'w:b'),
+    array: () => stopHalfway(array(':b', 2), 'w:b:0'),
+  },
+
+  taskRules: {
+    first: () => new RetryStory().start('a').write('a', [UNDOABLE], { rulesVersion: 11 }),
+  },
+
+  keptQueueUpdates: {
+    update: () =>
+      new RetryStory().accepts({
+        type: 'upsertQueue',
+        name: 'mail',
+        merge: true,
+        settings: { concurrency: 2 },
+      }),
+  },
+
+  backupsAfterRevocations: {
+    revoke() {
+      const token = {
+        id: 'a',
+        name: 'a',
+        role: 'read',
+        hash: 'h',
+        createdAt: 1,
+        expiresAt: null,
+      } as const;
+      new RetryStory()
+        .accepts({ type: 'putToken', token })
+        .accepts({ type: 'removeToken', id: 'a' });
+    },
+  },
+};

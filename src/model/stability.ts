@@ -7,4 +7,4 @@ export const PREVIEW = { 'x-preview': true } as const;
 /** The API still sends or accepts such a field or value, but the published types leave it out. */
 export const INTERNAL = { 'x-internal': true } as const;
 
-export const PREVIEW_NOTICE = 'This is a preview, which may change in any release.';
+export const PREVIEW_NOTICE = 'This is a preview, which is less proven than the rest of Quorate.';

@@ -142,7 +142,7 @@ export function createOpenApi(version: string) {
       title: 'Quorate',
       version,
       description:
-        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines. An operation or field with x-preview is a preview, which may change in any release. An operation or field with x-internal serves only Quorate itself, and can disappear without notice.',
+        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines. An operation or field with x-preview is a preview, which is less proven than the rest of Quorate. An operation or field with x-internal serves only Quorate itself, and can disappear without notice.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'Any manager' }],

@@ -11,7 +11,7 @@ import { listStableNames, type Name } from './stable-names.js';
 
 const FILE = 'stable-names.txt';
 const HEADER = `# The names that docs/stability.md promises. \`make docs\` adds new names, and never removes a name.
-# Remove a name by hand, one release after the changelog has announced that it will go.
+# Remove a name by hand, and only if the changelog gives the step for the programs that use it.
 `;
 
 function parse(text: string): Name[] {

@@ -579,3 +579,16 @@ t.test('a change of the order applies to running and waiting tasks without a gro
   cluster.apply(upsert({}));
   t.same([cluster.startAll(), cluster.view().groups], [['b3', 'b4'], 0]);
 });
+
+t.test('a replica that has restarted still knows which settings an update has set', async (t) => {
+  const cluster = new Cluster();
+  cluster.one(upsert({ concurrency: 5, weight: 2 }, 'work', { merge: true }), 'ok');
+
+  const file = { type: 'upsertQueue', name: 'work', merge: false, keepsUpdates: true } as const;
+  cluster.one({ ...file, settings: { weight: 2 } }, 'ok');
+  cluster.one({ ...file, settings: {} }, 'ok');
+  t.same(cluster.restarted.state.queues.byName.get('work')?.settings, {
+    ...QUEUE_SETTINGS,
+    concurrency: 5,
+  });
+});

@@ -378,7 +378,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   }
 
   /**
-   * Cancels a task, and stores the `reason` with the task.
+   * Cancels a task, and stores the first 1,024 characters of the `reason` with the task.
    *
    * A running task ends when its code has stopped, and a handler that has begun its steps keeps
    * running until it has undone its work. With `force`, the task ends at once instead, and releases

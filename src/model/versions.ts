@@ -114,6 +114,8 @@ export const RULES = {
   keptQueueUpdates: 11,
   /** The record of tokens has `revokedRevision`, so that a backup follows each revocation. */
   backupsAfterRevocations: 11,
+  /** The name of a step, wait, signal or checkpoint may be longer than 128 characters. */
+  longStepNames: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -155,7 +155,7 @@ const AbortedSteps = Type.Enum(ABORTED_STEPS_CHOICES, {
 });
 const CancelFields = {
   force: Type.Optional(Type.Boolean()),
-  reason: Type.Optional(Type.String({ maxLength: 1024 })),
+  reason: Type.Optional(Type.String({ description: 'A longer reason is cut to 1,024 characters' })),
 };
 
 /**

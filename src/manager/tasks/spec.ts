@@ -10,6 +10,8 @@ import { type FullSpec, hasDates, MAX_JSON_DEPTH, type ParameterValues } from '.
 import { EXPLICIT_LOST_ATTEMPTS } from '../../model/tasks/attempts.js';
 import { compressedBytes } from '../../model/tasks/payload-size.js';
 import { withOptions } from '../../model/tasks/spec.js';
+import { stringifyJson } from '../../model/util/json-numbers.js';
+import { MAX_WORKFLOW_BYTES } from '../../model/workflow.js';
 import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { encodeText, isInline, limitedBytes } from '../../shared/payload.js';
@@ -108,11 +110,13 @@ export function validateTask(
     const reason = 'it has a number that is too large for JSON (like 1e999): send it as a string';
     return toRejection(id, { path: ['run', 'input'], reason });
   }
-  if (largerThan(rest, size, deps.maxTaskBytes - plainBytes))
-    return {
-      code: 'bodyTooLarge',
-      detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
-    };
+  if (largerThan(rest, size, deps.maxTaskBytes - plainBytes)) {
+    // A schedule keeps its task in memory for good, so its array gets no more room.
+    const excess = deps.isTemplate
+      ? describeLargeTask(deps.maxTaskBytes)
+      : describeExcess(request, deps.maxTaskBytes);
+    if (excess !== null) return { code: 'bodyTooLarge', detail: `task ${id} ${excess}` };
+  }
 
   const invalid =
     validateTaskOptions(request) ??
@@ -133,6 +137,32 @@ export function validateTask(
 
   return size + storedBytes;
 }
+
+const describeLargeTask = (maxTaskBytes: number): string =>
+  `is larger than ${maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`;
+
+/**
+ * Says why a request of more than `maxTaskBytes` is too large, or returns null. An array with inputs
+ * may be as large as a workflow, as long as each of its elements has the size of a task.
+ */
+function describeExcess(request: TaskRequest, maxTaskBytes: number): string | null {
+  const { array, ...element } = request;
+  const { inputs = [], payloads = [] } = array ?? {};
+  if (inputs.length + payloads.length === 0) return describeLargeTask(maxTaskBytes);
+
+  const maxBytes = Math.max(maxTaskBytes, MAX_WORKFLOW_BYTES);
+  const { rest, plainBytes } = splitPayloads(request);
+  if (countJsonBytes(rest) + plainBytes > maxBytes)
+    return `is an array of more than ${maxBytes} bytes: split it, or put the data elsewhere`;
+
+  const room = maxTaskBytes - countJsonBytes(element);
+  const hasLargeElement =
+    inputs.some((input) => countJsonBytes(input) > room) ||
+    payloads.some((payload) => limitedBytes(payload) > room);
+  return hasLargeElement ? `has an element that ${describeLargeTask(maxTaskBytes)}` : null;
+}
+
+const countJsonBytes = (value: unknown): number => Buffer.byteLength(stringifyJson(value));
 
 /** Returns the request without its payloads, and the payloads' stored and expanded sizes. */
 function splitPayloads(request: TaskRequest) {

@@ -28,7 +28,6 @@ export const HISTORY_LIMITS = `a task stores at most ${MAX_ENTRIES} history entr
  */
 export const MAX_UNUSED_SIGNALS = 1000;
 export const MAX_UNUSED_SIGNAL_BYTES = 16 << 20;
-export const MAX_CHECKPOINT_NAME_CHARS = 128;
 export const MAX_ENTRY_ERROR_CHARS = 1000;
 export const MAX_WRITE_ENTRIES = 1000;
 /** The most children in one call. */

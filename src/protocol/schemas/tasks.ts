@@ -11,11 +11,8 @@ import { type Static, Type } from 'typebox';
 import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { INTERNAL, PREVIEW } from '../../model/stability.js';
-import {
-  MAX_CHECKPOINT_NAME_CHARS,
-  MAX_ERROR_DETAILS_CHARS,
-  VIEW_KINDS,
-} from '../../model/steps/history.js';
+import { MAX_ERROR_DETAILS_CHARS, VIEW_KINDS } from '../../model/steps/history.js';
+import { MAX_NAME_CHARS } from '../../model/steps/names.js';
 import { UNDO_STATES } from '../../model/steps/undo.js';
 import {
   ATTEMPT_OUTCOMES,
@@ -481,7 +478,7 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
   }),
 );
 
-export const CheckpointName = Type.String({ minLength: 1, maxLength: MAX_CHECKPOINT_NAME_CHARS });
+export const CheckpointName = Type.String({ minLength: 1, maxLength: MAX_NAME_CHARS });
 const CheckpointViewSchema = Type.Object({
   kind: Type.Enum(VIEW_KINDS, {
     description:

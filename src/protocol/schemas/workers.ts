@@ -12,13 +12,13 @@ import {
   ENTRY_KINDS,
   type HistoryPage,
   type HistoryWrite,
-  MAX_CHECKPOINT_NAME_CHARS,
   MAX_CHILDREN,
   MAX_ENTRY_ERROR_CHARS,
   MAX_STEPS,
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
 } from '../../model/steps/history.js';
+import { MAX_NAME_CHARS } from '../../model/steps/names.js';
 import type { ContainerRun, ExecRun, RunOptions } from '../../model/task.js';
 import { MAX_POSTPONE_MS, type StopCause } from '../../model/tasks/attempts.js';
 import type { SerializedValue } from '../../model/tasks/payload.js';
@@ -198,7 +198,7 @@ export const HistoryIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 });
  * fields.
  */
 const ENTRY_FIELDS = {
-  name: Type.String({ maxLength: MAX_CHECKPOINT_NAME_CHARS }),
+  name: Type.String({ maxLength: MAX_NAME_CHARS }),
   /** When the handler made this call, it had seen only the entries below this index. */
   seen: Type.Optional(HistoryIndex),
   payload: Type.Optional(PayloadSchema),
@@ -476,6 +476,10 @@ export const AssignmentFields = {
   history: HistoryPageSchema,
   stepKey: Type.String({
     description: "The prefix of the keys of the task's steps. Default: `taskId`",
+  }),
+  allowsLongNames: Type.Boolean({
+    description:
+      'Whether the cluster version allows names of steps with more than 128 characters. Only set for handlers',
   }),
   allowsIrreversible: Type.Boolean({
     description: 'Whether the cluster version allows irreversible steps. Only set for handlers',

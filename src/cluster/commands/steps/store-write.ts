@@ -14,6 +14,7 @@ import {
   MAX_ENTRIES,
   MAX_STEPS,
 } from '../../../model/steps/history.js';
+import { measureName } from '../../../model/steps/names.js';
 import {
   type EntryRecord,
   HISTORY_RECORD_BYTES,
@@ -52,8 +53,8 @@ export function measureGrowth(context: ApplyContext, task: TaskEntry, write: Wri
 
   let bytes = streamBytes;
   let expandedBytes = streamBytes;
-  for (const { payload, error } of write.entries) {
-    bytes += compressedBytes(payload) + compressedBytes(error);
+  for (const { name, payload, error } of write.entries) {
+    bytes += measureName(name) + compressedBytes(payload) + compressedBytes(error);
     expandedBytes += plainBytes(payload);
   }
 
@@ -62,7 +63,10 @@ export function measureGrowth(context: ApplyContext, task: TaskEntry, write: Wri
   const lastValues = new Map(write.values.map(({ name, payload }) => [name, payload]));
   for (const [name, payload] of lastValues) {
     const before = findRow(context, header, 'value', name)?.payload;
-    if (before === undefined) newValues++;
+    if (before === undefined) {
+      newValues++;
+      bytes += measureName(name);
+    }
     bytes += compressedBytes(payload) - compressedBytes(before);
     expandedBytes += plainBytes(payload) - plainBytes(before);
   }
@@ -199,9 +203,10 @@ function applyEntryEffects(
 function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointValue): void {
   const header = headerOf(task);
   const before = findRow(context, header, 'value', value.name)?.payload;
+  const nameBytes = before === undefined ? measureName(value.name) : 0;
   putRow(context, task, 'value', value.name, { ...value, at: context.state.nowMs });
   changeHeader(context, task, {
-    bytes: header.bytes + compressedBytes(value.payload) - compressedBytes(before),
+    bytes: header.bytes + nameBytes + compressedBytes(value.payload) - compressedBytes(before),
     expandedBytes: header.expandedBytes + plainBytes(value.payload) - plainBytes(before),
   });
 }

@@ -13,6 +13,7 @@ import {
   MAX_ENTRY_ERROR_CHARS,
   type WaitKind,
 } from '../../../model/steps/history.js';
+import { measureName } from '../../../model/steps/names.js';
 import {
   type EntryRecord,
   type HistoryTables,
@@ -51,13 +52,13 @@ const MAX_ENDS_PER_BATCH = 1000;
 
 /** Appends an entry without checking any limit, and returns its index. */
 export function append(context: ApplyContext, task: TaskEntry, record: EntryRecord): number {
-  const { kind, code, payload, error } = record.entry;
+  const { kind, name, code, payload, error } = record.entry;
   const { length, bytes, expandedBytes, lastError } = headerOf(task);
   const isError = kind === 'failure' || kind === 'cancel' || code !== undefined;
 
   changeHeader(context, task, {
     length: length + 1,
-    bytes: bytes + compressedBytes(payload) + compressedBytes(error),
+    bytes: bytes + measureName(name) + compressedBytes(payload) + compressedBytes(error),
     expandedBytes: expandedBytes + plainBytes(payload),
     lastError: isError ? length : lastError,
   });

@@ -6,6 +6,7 @@
 
 import type { TaskId } from '../../../model/ids.js';
 import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../../model/steps/history.js';
+import { measureName } from '../../../model/steps/names.js';
 import { hasIrreversibleWork } from '../../../model/steps/undo.js';
 import type { Task } from '../../../model/task.js';
 import { hasBegun, hasHistory } from '../../../model/tasks/attempts.js';
@@ -143,13 +144,13 @@ export function readHistory(
   for (let index = from; index < header.length && bytes < maxBytes; index++) {
     const { entry } = readEntry(reader, header, index);
     entries.push(entry);
-    bytes += READ_BYTES + compressedBytes(entry.payload);
+    bytes += READ_BYTES + measureName(entry.name) + compressedBytes(entry.payload);
   }
 
   for (let index = valuesFrom ?? valueCount; index < valueCount && bytes < maxBytes; index++) {
     const { at: _, ...value } = readRow(reader, header, 'value', index);
     values.push(value);
-    bytes += READ_BYTES + compressedBytes(value.payload);
+    bytes += READ_BYTES + measureName(value.name) + compressedBytes(value.payload);
   }
 
   return { length: header.length, valueCount, entries, values };

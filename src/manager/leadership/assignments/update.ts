@@ -106,6 +106,7 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
   if (hasRule(reader.state, 'irreversibleSteps'))
     Object.assign(assignment, { allowsIrreversible: true });
+  if (hasRule(reader.state, 'longStepNames')) Object.assign(assignment, { allowsLongNames: true });
 
   const { history: header, state } = task.status;
   Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });

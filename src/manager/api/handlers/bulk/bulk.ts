@@ -10,6 +10,7 @@ import { implement } from '../../api.js';
 import { parseCursor } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
 import { requireLeadership } from '../read-consistency.js';
+import { toCancelReason } from '../tasks/cancel-reason.js';
 import { createListSource } from '../tasks/list.js';
 import { planCancel } from './cancel.js';
 import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.js';
@@ -65,7 +66,12 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
 
   return implement({
     cancelTasks: ({ body }, { caller = null }) =>
-      advance('cancelTasks', body, caller, planCancel(body.reason ?? '', body.force === true)),
+      advance(
+        'cancelTasks',
+        body,
+        caller,
+        planCancel(toCancelReason(body.reason), body.force === true),
+      ),
 
     retryTasks: async ({ body }, { caller = null }) => {
       const { dependents, fresh, abortedSteps } = body;

@@ -16,9 +16,11 @@ import {
   type HistoryWrite,
   MAX_HISTORY_BYTES,
 } from '../../../../model/steps/history.js';
+import { isLongName, LONG_NAME_TOO_EARLY } from '../../../../model/steps/names.js';
 import { MAX_CHUNK_BYTES, type Segment } from '../../../../model/steps/stream.js';
 import { MAX_JSON_DEPTH, type TaskTemplate } from '../../../../model/task.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
+import { hasRule } from '../../../../model/versions.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/order/resumed-tasks.js';
@@ -106,6 +108,9 @@ async function prepareWrite(
   if (history?.epoch === epoch && history.seq >= given.seq)
     return { seq: given.seq, entries: [], values: [] };
 
+  if (!hasRule(deps.replica.state, 'longStepNames') && hasLongName(given))
+    return { verdict: 'tooLarge', error: LONG_NAME_TOO_EARLY };
+
   const streamError = given.segments && findStreamError(given.segments);
   if (streamError) return { verdict: 'tooLarge', error: streamError };
 
@@ -128,6 +133,9 @@ async function prepareWrite(
     return { verdict: 'childRefused', error: error.message };
   }
 }
+
+const hasLongName = ({ entries, values, segments = [] }: Write): boolean =>
+  [...entries, ...values, ...segments].some(({ name }) => isLongName(name));
 
 /** Quorate's own workers make these checks in `emit`. Readers rely on every chunk being JSON. */
 function findStreamError(segments: readonly Segment[]): string | null {

@@ -10,8 +10,10 @@ import { taskId as toTaskId } from '../../../../model/ids.js';
 import { TIME_ADVICE } from '../../../../model/options/types.js';
 import type { Call } from '../../../../model/repeated-call.js';
 import { MAX_HISTORY_BYTES } from '../../../../model/steps/history.js';
+import { isLongName, LONG_NAME_TOO_EARLY } from '../../../../model/steps/names.js';
 import type { Task } from '../../../../model/task.js';
 import type { WallTime } from '../../../../model/time.js';
+import { hasRule } from '../../../../model/versions.js';
 import { getCause } from '../../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../../protocol/schemas/tasks.js';
@@ -30,6 +32,7 @@ import { proposeForRevision, proposeOne, proposeOrThrow, requireSuccess } from '
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.js';
 import { findRecordedCall, identifyCall } from '../repeated-calls.js';
 import { listOrRetryDependents } from '../workflows/cascades.js';
+import { toCancelReason } from './cancel-reason.js';
 import { taskFilter } from './filter.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list.js';
 import { rerunTask } from './rerun.js';
@@ -201,7 +204,7 @@ function changeHandlers({ replica }: HandlersOptions) {
       const command: Command = {
         type: 'cancel',
         taskId: toTaskId(params.id),
-        reason: body.reason ?? '',
+        reason: toCancelReason(body.reason),
         ...(body.force === true && { force: true }),
         ...(body.unlessJoined && { unlessJoined: true }),
       };
@@ -293,6 +296,9 @@ function changeHandlers({ replica }: HandlersOptions) {
 function stepHandlers({ replica, config }: HandlersOptions) {
   return implement({
     signalTask: async ({ params, body: { name, requestId, ...given } }, { caller }) => {
+      if (isLongName(name) && !hasRule(replica.state, 'longStepNames'))
+        throw new QuorateError('upgradeUnfinished', LONG_NAME_TOO_EARLY);
+
       const maxBytes = Math.min(config.limits.maxTaskBytes, MAX_HISTORY_BYTES);
       const measured = measureValue(given, maxBytes);
       if (measured.code === 'invalidRequest') throw fieldError(['value'], `it ${measured.reason}`);

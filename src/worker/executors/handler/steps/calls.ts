@@ -18,6 +18,7 @@ import { codedError, NonRetryableError, type StoppedError } from '../../errors.j
 import { type HistoryPort, type StopReason, safeString } from '../../executor.js';
 import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.js';
 import type { CallKind, Note } from './replay.js';
+import { toDerivedName } from './requests.js';
 import type { RetryPolicy } from './retries.js';
 
 /** What the steps need of their attempt. */
@@ -118,9 +119,9 @@ export const scopes = new AsyncLocalStorage<Scope>();
 /** A promise that never settles. Unlike an exception, a handler cannot catch it. */
 export const forever = (): Promise<never> => new Promise(() => {});
 
-/** The idempotency key of a step. */
+/** The idempotency key of a step. A long name is hashed, because APIs limit the length of keys. */
 export const toStepKey = ({ stepKey, taskId }: Assignment, name: string): string =>
-  `${stepKey ?? taskId}/${name}`;
+  `${stepKey ?? taskId}/${toDerivedName('', name)}`;
 
 export const toEntry = (note: Note) =>
   ({ kind: 'note', payload: encodeValue(note) as SerializedValue }) as const;

@@ -12,6 +12,7 @@ import {
   type HistoryWrite,
   MAX_WRITE_ENTRIES,
 } from '../../../../model/steps/history.js';
+import { measureName } from '../../../../model/steps/names.js';
 import { describeEmitter, type Segment } from '../../../../model/steps/stream.js';
 import { measureSegments } from '../../../../model/steps/stream-size.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
@@ -252,6 +253,6 @@ function countNextWrite(queue: readonly Queued[]): number {
 
 function measureItem(item: Item): number {
   if (isSegment(item)) return measureSegments([item]);
-  const { payload = '' } = item;
-  return typeof payload === 'string' ? payload.length : payload.data.length;
+  const { name, payload = '' } = item;
+  return measureName(name) + (typeof payload === 'string' ? payload.length : payload.data.length);
 }

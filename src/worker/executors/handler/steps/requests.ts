@@ -7,14 +7,16 @@ import { parseDurationOption } from '../../../../client/duration.js';
 import { isFields } from '../../../../client/short-forms.js';
 import { checkJsonInput } from '../../../../client/tasks/check-input.js';
 import { REQUEST_ROWS } from '../../../../model/options/task.js';
+import { MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/steps/history.js';
 import {
-  MAX_CHECKPOINT_NAME_CHARS,
-  MAX_CHILDREN,
-  MAX_WAIT_MS,
-} from '../../../../model/steps/history.js';
+  isLongName,
+  LONG_NAME_TOO_EARLY,
+  MAX_NAME_CHARS,
+  MAX_SHORT_NAME_CHARS,
+} from '../../../../model/steps/names.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
-import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
+import type { Assignment, ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
@@ -26,16 +28,17 @@ import { splitValue } from './stored-values.js';
 const MAX_ITEM_BYTES = 4 << 20;
 const CHILD_FIELDS = { name: true, input: true, ...REQUEST_ROWS };
 
-export function checkName(name: string, mask: SecretMask): void {
-  if (typeof name !== 'string' || name === '' || name.length > MAX_CHECKPOINT_NAME_CHARS)
-    throw new TypeError(`a name must be a string of 1 to ${MAX_CHECKPOINT_NAME_CHARS} characters`);
+export function checkName(name: string, mask: SecretMask, { allowsLongNames }: Assignment): void {
+  if (typeof name !== 'string' || name === '' || name.length > MAX_NAME_CHARS)
+    throw new TypeError(`a name must be a string of 1 to ${MAX_NAME_CHARS} characters`);
+  if (isLongName(name) && !allowsLongNames) throw new TypeError(LONG_NAME_TOO_EARLY);
   if (/\p{Surrogate}/u.test(name)) throw new TypeError('a name must not have half a character');
   checkSecrets('a name', name, mask);
 }
 
 /** The name of a step that the worker runs on behalf of the step or children with this name. */
 export function toDerivedName(prefix: string, name: string): string {
-  const fits = prefix.length + name.length <= MAX_CHECKPOINT_NAME_CHARS;
+  const fits = prefix.length + name.length <= MAX_SHORT_NAME_CHARS;
   return prefix + (fits ? name : createHash('sha256').update(name).digest('hex'));
 }
 

@@ -322,7 +322,7 @@ export class Steps {
 
   getCheckpoint(name: string): unknown {
     try {
-      checkName(name, this.#mask);
+      checkName(name, this.#mask, this.#host.assignment);
     } catch {
       // No checkpoint can have such a name.
       return undefined;
@@ -341,7 +341,7 @@ export class Steps {
     if (this.#unanswered.hasRejected || isAfterAbort) return this.#unanswered.create();
 
     try {
-      checkName(name, this.#mask);
+      checkName(name, this.#mask, this.#host.assignment);
       const payload = encodeCheckpoint(name, value, this.#mask);
       const { seen } = this.#answers;
       const toWrite = this.#isInBody
@@ -646,7 +646,7 @@ export class Steps {
 
   /** Counts a call and reserves its name. Throws if the call is not allowed. */
   #admit(kind: CallKind, name: string): void {
-    checkName(name, this.#mask);
+    checkName(name, this.#mask, this.#host.assignment);
     this.#requireOutsideBody(name);
     if (this.#handlerStream.isUsed) throw createMixedEmitError();
 

@@ -94,6 +94,12 @@ class ClientTests(unittest.TestCase):
         self.assertEqual(bodies, [bodies[0]] * 5)
         self.assertIn("id", bodies[0])
 
+    def test_a_list_of_managers_may_have_commas_as_on_the_command_line(self):
+        address, bodies = self.serve(ACCEPTED, ACCEPTED)
+        for managers in (f" {address}, ", [f"{address},{address}"]):
+            QuorateClient(managers, "").submit("a")
+        self.assertEqual(len(bodies), 2)
+
     def test_one_timeout_replaces_all_connections_that_a_proxy_has_forgotten(self):
         all_are_open = threading.Barrier(3)
         unanswered = []

@@ -19,9 +19,10 @@ import {
 export interface ClientOptions {
   /**
    * Some managers, each as a base URL or as HOST:PORT, which means https if the token is for a
-   * cluster with TLS. The client finds the other managers.
+   * cluster with TLS. The client finds the other managers. A text may have several addresses with
+   * commas between them, as `QUORATE_MANAGERS` has.
    */
-  readonly managers: readonly string[];
+  readonly managers: string | readonly string[];
   /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
   readonly requestTimeout?: number | string;
   /**

@@ -6,7 +6,10 @@ import type { Devices } from './resources/devices.js';
 
 /** What the parts of a worker (wiring.ts) share. */
 export interface WorkerContext {
-  readonly options: WorkerOptions & { readonly nodeId: string };
+  readonly options: Omit<WorkerOptions, 'managers'> & {
+    readonly nodeId: string;
+    readonly managers: readonly string[];
+  };
   /** Read it at each use, because it changes if another worker turns out to serve the node. */
   readonly nodeId: string;
   readonly devices: Devices;

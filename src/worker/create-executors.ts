@@ -36,7 +36,7 @@ export interface ExecutorSet {
 }
 
 /** If all managers are local, any client that can submit tasks can already run programs here. */
-function runsProgramsByDefault({ handlers, managers }: WorkerOptions): boolean {
+function runsProgramsByDefault({ handlers, managers }: WorkerContext['options']): boolean {
   if (isWindows || handlers !== undefined) return false;
   const isInstanceOfService = findOwnInstance() !== null;
   return managers.every(isLoopback) && !isInstanceOfService;
@@ -124,7 +124,7 @@ export function createExecutors(
 }
 
 function resolveExecUser(
-  { execUser, token, managers, secrets }: WorkerOptions,
+  { execUser, token, managers, secrets }: WorkerContext['options'],
   logger: Logger,
 ): ExecUser | null {
   const development = token === undefined && managers.every(isLoopback);

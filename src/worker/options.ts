@@ -25,7 +25,7 @@ export interface WorkerOptions {
    */
   readonly nodeId?: string | undefined;
   /** One or more managers, each as a base URL or as HOST:PORT, as for `QuorateClient`. */
-  readonly managers: readonly string[];
+  readonly managers: string | readonly string[];
   /** The token, if the managers require one: `quorate tokens create NAME --role worker`. */
   readonly token?: string | undefined;
   /** The labels of its node, which the `constraints` of tasks can select. */

@@ -93,9 +93,10 @@ class QuorateClient:
         if not (self._token.isascii() and self._token.isprintable()):
             raise ValueError("token: expected one line that begins with quorate_")
 
+        text = managers if isinstance(managers, str) else ",".join(managers)
+        addresses = [address.strip() for address in text.split(",") if address.strip()]
         # An empty list is treated as an empty address, which `to_base_url` refuses.
-        addresses = managers.split(",") if isinstance(managers, str) else managers or [""]
-        self._urls = [to_base_url(address.strip(), self._token) for address in addresses]
+        self._urls = [to_base_url(address, self._token) for address in addresses or [""]]
         self._request_timeout = to_seconds(request_timeout, "request_timeout")
         self._sessions: dict[int, _Session] = {}
 

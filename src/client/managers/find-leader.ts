@@ -108,7 +108,7 @@ export class Managers {
   #learningTerm: Promise<void> | null = null;
 
   constructor(options: {
-    readonly addresses: readonly string[];
+    readonly addresses: string | readonly string[];
     readonly transport: UnaryTransport;
     readonly clock: Clock;
     readonly random: Random;

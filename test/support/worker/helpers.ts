@@ -75,7 +75,7 @@ export async function setUp(
     managers: cluster.addresses,
     connection: createFakeConnection(
       cluster.port(),
-      options.managers ?? cluster.addresses,
+      [options.managers ?? cluster.addresses].flat(),
       clock,
       seededRandom(options.seed ?? 1),
     ),

@@ -9,6 +9,7 @@
  */
 
 import { createHttpTransport, QuorateClient } from '../../../src/client/index.js';
+import { parseAddresses } from '../../../src/client/managers/check-addresses.js';
 import { Managers } from '../../../src/client/managers/find-leader.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { Worker } from '../../../src/worker/index.js';
@@ -285,14 +286,7 @@ t.test('managers: anything but a list of addresses is refused', async (t) => {
   const clock = new ManualClock();
   const cluster = new FakeCluster(clock);
 
-  for (const address of [
-    'foo',
-    '127.0.0.1:71010',
-    'ftp://h:1',
-    'http://h:1/v1',
-    'http://h:1?x',
-    '',
-  ]) {
+  for (const address of ['foo', '127.0.0.1:71010', 'ftp://h:1', 'http://h:1/v1', 'http://h:1?x']) {
     const error = {
       code: 'invalidConfig',
       message: /^managers: .* is not the base URL of a manager/,
@@ -300,7 +294,7 @@ t.test('managers: anything but a list of addresses is refused', async (t) => {
     t.throws(() => new QuorateClient({ managers: ['http://m1:1', address] }), error, address);
   }
 
-  for (const managers of [undefined, null, 'http://m1:1'])
+  for (const managers of [undefined, null, [7101]])
     t.throws(() => new QuorateClient({ managers } as never), {
       code: 'invalidConfig',
       message: /^managers: expected an array of base URLs/,
@@ -314,6 +308,14 @@ t.test('managers: anything but a list of addresses is refused', async (t) => {
       new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
     TypeError,
   );
+});
+
+t.test('managers: a text may have commas, as on the command line', async (t) => {
+  for (const managers of ['a:1,http://b:2', ' a:1 , b:2,', ['a:1,b:2'], ['a:1', ' b:2', '']])
+    t.strictSame(parseAddresses(managers, false), ['http://a:1', 'http://b:2']);
+
+  t.throws(() => parseAddresses(' , ', false), { message: /give at least one address/ });
+  t.throws(() => parseAddresses('http://me:sec,ret@a:1', false), { message: /user or password/ });
 });
 
 t.test('managers: HOST:PORT means https if the token is for a cluster with TLS', async (t) => {

@@ -208,7 +208,7 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
       ...options,
     };
     const { execUser, isolation, close } = createExecutors({
-      options: { ...workerOptions, nodeId: 'n' },
+      options: { ...workerOptions, managers: [workerOptions.managers].flat(), nodeId: 'n' },
       nodeId: 'n',
       devices: new Devices({}),
       clock: systemClock,

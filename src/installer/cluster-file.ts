@@ -1,5 +1,4 @@
 /** Reads cluster.yaml (docs/operations/install.md#the-file). */
-import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { dirname, posix, resolve } from 'node:path';
 import { checkAddress } from '../backups/store.js';
@@ -14,6 +13,7 @@ import { parseDurationMs } from '../model/text/durations.js';
 import { didYouMean } from '../protocol/did-you-mean.js';
 import type { QuorateError } from '../protocol/errors.js';
 import { REQUEST_DURATIONS } from '../protocol/schemas/common.js';
+import { readTextFile } from '../shared/text-file.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { isMap, isScalar, isSeq, type YamlEntry, YamlFile } from '../terminal/yaml.js';
 import { DATA_ROOT, ROLES, type Role } from './layout.js';
@@ -73,7 +73,7 @@ const HIDDEN_FROM_MANAGERS = /^\/(home|root|run\/user|tmp|var\/tmp)(\/|$)/;
 export function readClusterFile(path: string, known: KnownSettings): ClusterFile {
   let text: string;
   try {
-    text = readFileSync(path, 'utf8');
+    text = readTextFile(path);
   } catch (error) {
     throw invalidConfig(`${path} cannot be read (${(error as Error).message})`);
   }

@@ -1,8 +1,9 @@
 /** The recovery keys on the user's computer. No machine of a cluster keeps such a key. */
-import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { syncPath } from '../../system/sync.js';
 import { parseRecoveryKeys } from '../backups/keys.js';
+import { readTextFile } from '../shared/text-file.js';
 import { requireUserDirectory } from '../shared/user-directories.js';
 import { UsageError } from '../terminal/exit.js';
 import { createTokenFile } from '../terminal/token-file.js';
@@ -27,7 +28,7 @@ export function readGivenOrSavedKeys(files: readonly string[]): string[] {
 
 function readKeyFile(path: string): string[] {
   try {
-    return parseRecoveryKeys(readFileSync(path, 'utf8'));
+    return parseRecoveryKeys(readTextFile(path));
   } catch (error) {
     throw new UsageError(`--recovery-key-file ${path}: ${(error as Error).message}`);
   }

@@ -1,9 +1,10 @@
 /** Reads the token of a command, and writes new tokens into files. */
-import { closeSync, existsSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { closeSync, existsSync, openSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
 import type { Redirect } from '../client/transport/pool.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 import { needsTls, parseToken } from '../protocol/token.js';
+import { readTextFile } from '../shared/text-file.js';
 import { UsageError } from './exit.js';
 
 export interface Credentials {
@@ -63,7 +64,7 @@ function read(file: string, flag: string): string {
   if (parseToken(file) !== null)
     throw new UsageError(`${flag}: expected the name of a file, got the token itself`);
   try {
-    return readFileSync(file, 'utf8');
+    return readTextFile(file);
   } catch (error) {
     throw new UsageError(`${flag} ${file}: cannot be read (${(error as Error).message})`);
   }

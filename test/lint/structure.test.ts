@@ -183,6 +183,7 @@ const ONE_IMPORTER: Record<string, string> = {
   '@aws-sdk/s3-request-presigner': 'src/backups/s3.ts',
   'age-encryption': 'src/backups/age-thread.ts',
   yaml: 'src/terminal/yaml.ts',
+  '@exodus/bytes/encoding-lite.js': 'src/shared/text-file.ts',
 };
 
 interface Source {

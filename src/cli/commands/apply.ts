@@ -10,6 +10,7 @@ import { failWith, print, printJson, printStderr } from '../../terminal/output.j
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
 import type { DefinitionFile } from '../lib/config/definition-file.js';
+import { refuseRenamedIds } from '../lib/config/renamed-ids.js';
 import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
 import { followDeployment, type Part, printSummary } from './deployment.js';
 import {
@@ -96,6 +97,8 @@ async function apply(path: string, flags: Flags): Promise<void> {
   await withClient(flags, async (client) => {
     // The leader fills `cluster.managers` into most fields. The others get the addresses here.
     if (file.needsManagers) file.setManagers((await client.managers.list()).map(({ api }) => api));
+
+    await refuseRenamedIds(client, file);
 
     const { changes, deployment } = await client
       .apply(file.content, options)

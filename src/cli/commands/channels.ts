@@ -1,8 +1,8 @@
-import { readFile } from 'node:fs/promises';
 import { type Command, Option } from 'commander';
 import type { AlertCode } from '../../model/alert.js';
 import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN, type ChannelFormat } from '../../model/channel.js';
 import type { ChannelView, DeliveryView } from '../../protocol/schemas/channels.js';
+import { readTextFile } from '../../shared/text-file.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { formatTime, printList, printResult } from '../../terminal/output.js';
 import { readSecret } from '../lib/access/read-secret.js';
@@ -14,7 +14,6 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { rethrowReadError } from '../lib/file-error.js';
 import { parseDurationFlag } from '../lib/flags/parse.js';
 import { column, formatItems } from '../lib/text/table.js';
 
@@ -103,6 +102,14 @@ export const command = (): Command =>
         ),
     );
 
+function readAuthorization(file: string): string {
+  try {
+    return readTextFile(file);
+  } catch (error) {
+    throw new UsageError(`--authorization-file ${file}: ${(error as Error).message}`);
+  }
+}
+
 /** The errors repeat no argument, because a wrong argument may be the URL. */
 async function add(name: string, flags: AddFlags, { args }: Command): Promise<void> {
   if (args.length > 1 || name.includes('://'))
@@ -113,8 +120,7 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
     throw new UsageError('the name of a channel has up to 63 letters, digits, _ . and -');
 
   const { format, authorizationFile: file } = flags;
-  const header =
-    file === undefined ? null : await readFile(file, 'utf8').catch(rethrowReadError(file));
+  const header = file === undefined ? null : readAuthorization(file);
   const channel = {
     format,
     ...(header !== null && { authorization: header.trim() }),

@@ -1,9 +1,8 @@
-import { isUtf8 } from 'node:buffer';
-import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { APPLICATION_PATTERN } from '../../model/application.js';
 import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
 import type { SecretView } from '../../protocol/schemas/secrets.js';
+import { readTextFile, STDIN } from '../../shared/text-file.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatTime, printList, printResult, printStderr } from '../../terminal/output.js';
 import { readSecret } from '../lib/access/read-secret.js';
@@ -17,6 +16,9 @@ import {
 import { parseEnvFile } from '../lib/config/env-file.js';
 import { parseInteger, parseOptional } from '../lib/flags/parse.js';
 import { column, formatItems, numberColumn } from '../lib/text/table.js';
+
+/** Enough for many secrets of the largest size. */
+const MAX_ENV_FILE_BYTES = 8 << 20;
 
 export const command = (): Command =>
   createListCommand('secrets', 'No command shows the value of a secret.')
@@ -134,12 +136,8 @@ async function set(
 /** Adds to `expanded` the names of the secrets in whose values a `$` was expanded. */
 function readEnvFile(path: string, expanded: Set<string>): Record<string, string> {
   try {
-    const bytes = readFileSync(path === '-' ? 0 : path);
-    // Decoding would replace invalid bytes, and nobody would notice, because a secret is never
-    // shown.
-    if (!isUtf8(bytes)) throw new Error('it is not UTF-8: convert it');
-
-    const values = parseEnvFile(bytes.toString(), process.env, (name) => expanded.add(name));
+    const text = readTextFile(path === '-' ? STDIN : path, MAX_ENV_FILE_BYTES);
+    const values = parseEnvFile(text, process.env, { onExpanded: (name) => expanded.add(name) });
     if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');
     return values;
   } catch (error) {

@@ -227,6 +227,10 @@ class FileSubmission {
         if (inFlight.size >= MAX_CONCURRENT_BATCHES) await Promise.race(inFlight);
         if (this.#failure !== null) break;
       }
+    } catch (error) {
+      // A pipe can fail halfway. The summary then says how many tasks have been submitted.
+      if (this.#tally.read === 0) throw error;
+      this.#failure ??= error;
     } finally {
       await Promise.all(inFlight);
     }
@@ -241,7 +245,7 @@ class FileSubmission {
     for await (const { number, text } of readLines(path)) {
       this.#tally.read += 1;
       try {
-        batch.push({ number, task: parseTaskLine(text ?? '', defaults, runDefaults) });
+        batch.push({ number, task: parseTaskLine(text, defaults, runDefaults) });
         bytes += text?.length ?? 0;
       } catch (error) {
         this.#rejectLine(number, error as Error);

@@ -1,5 +1,3 @@
-import { isUtf8 } from 'node:buffer';
-import { readFileSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isWindows } from '../../../system/platform.js';
@@ -8,6 +6,7 @@ import { MAX_SECRET_BYTES } from '../../model/secret.js';
 import { shell } from '../../model/text/shell.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
+import { NotTextError, readTextFile } from '../../shared/text-file.js';
 import type { AttemptResources } from './attempt-resources.js';
 
 /** How often the directory is read. */
@@ -63,7 +62,7 @@ export class Secrets {
     this.#timer?.cancel();
   }
 
-  /** The exact text of a secret's file. Throws like `read`. */
+  /** The text of a secret's file, with its last newline. Throws like `read`. */
   readFile(name: string): string {
     const fail = (reason: string): never => {
       throw new Error(`the secret ${name} cannot be read: ${reason}`);
@@ -71,21 +70,15 @@ export class Secrets {
     // The name comes from a manager, and must not lead to another directory.
     if (!NAME.test(name)) fail('invalid secret name');
 
-    let bytes: Buffer;
     try {
-      bytes = readFileSync(join(this.#directory, name));
+      return readTextFile(join(this.#directory, name), MAX_SECRET_BYTES);
     } catch (error) {
-      return fail(
-        (error as NodeJS.ErrnoException).code === 'ENOENT'
-          ? 'its file is gone'
-          : `its file cannot be read (${(error as NodeJS.ErrnoException).code})`,
-      );
+      if (error instanceof NotTextError)
+        return fail('it is not text: store it as base64, or save a text as UTF-8');
+      const { code, message } = error as NodeJS.ErrnoException;
+      if (code === undefined) return fail(message);
+      return fail(code === 'ENOENT' ? 'its file is gone' : `its file cannot be read (${code})`);
     }
-
-    if (bytes.length > MAX_SECRET_BYTES)
-      fail(`it has ${bytes.length} bytes, and at most ${MAX_SECRET_BYTES} are allowed`);
-    if (!isUtf8(bytes) || bytes.includes(0)) fail('it is not text: store it as base64');
-    return bytes.toString();
   }
 
   async #scan(): Promise<void> {

@@ -49,7 +49,7 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
   }
 
   writeFileSync(file, line('latin1', '"café"'), 'latin1');
-  t.match(await cli('submit', '--file', file), /not valid for encoding utf-8/);
+  t.match(await cli('submit', '--file', file), /not text in UTF-8/);
 
   // Through a follower, the same input counts as a repeat, and another last digit as a conflict.
   const leader = await local.leader();

@@ -99,7 +99,8 @@ for (const [[verb, ...more], packages] of CLIENT_COMMANDS)
     const loaded = await loadedBy(t, [verb as string, '--request-timeout', '1ms', ...more]);
 
     t.ok(loaded.files.includes('src/client/transport/http-call.js'), 'it tried to send a request');
-    t.strictSame(loaded.packages, packages);
+    // The token's file is read with @exodus/bytes, of which the bundle has one small function.
+    t.strictSame(loaded.packages, ['@exodus/bytes', ...packages]);
     t.strictSame(
       loaded.files.filter((file) => SERVER_MODULES.test(file)),
       [],
@@ -112,7 +113,7 @@ t.test(
     for (const verb of ['manager', 'worker', 'dev'])
       t.strictSame(
         (await loadedBy(t, [verb, '--help'])).packages,
-        verb === 'dev' ? ['commander'] : ['commander', 'fastest-levenshtein'],
+        ['@exodus/bytes', 'commander', ...(verb === 'dev' ? [] : ['fastest-levenshtein'])],
         verb,
       );
   },

@@ -1,6 +1,6 @@
-import { isUtf8 } from 'node:buffer';
 import { createInterface } from 'node:readline';
 import { MAX_SECRET_BYTES } from '../../../model/secret.js';
+import { decodeTextStream, NotTextError } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 
 /** Reads a value from stdin or, on a terminal, from a prompt without echo. Throws UsageError. */
@@ -12,17 +12,21 @@ export async function readSecret(name: string): Promise<string> {
 }
 
 async function readPipe(): Promise<string> {
-  let bytes = Buffer.alloc(0);
-  for await (const chunk of process.stdin) {
-    bytes = Buffer.concat([bytes, chunk]);
-    if (bytes.length > MAX_SECRET_BYTES + '\r\n'.length)
-      throw new UsageError(`a secret may have at most ${MAX_SECRET_BYTES} bytes`);
+  let text = '';
+  try {
+    for await (const part of decodeTextStream(process.stdin)) {
+      text += part;
+      if (Buffer.byteLength(text) > MAX_SECRET_BYTES + '\r\n'.length)
+        throw new UsageError(`a secret may have at most ${MAX_SECRET_BYTES} bytes`);
+    }
+  } catch (error) {
+    if (!(error instanceof NotTextError)) throw error;
+    throw new UsageError('the value is not text: store it as base64, or save a text as UTF-8');
   }
 
-  if (!isUtf8(bytes)) throw new UsageError('the value is not text: store it as base64');
   // `echo` adds a newline, so that is removed from a single line. A text with several lines keeps
   // its last newline, because a key of OpenSSH needs it.
-  return bytes.toString().replace(/^([^\n]*?)\r?\n$/, '$1');
+  return text.replace(/^([^\n]*?)\r?\n$/, '$1');
 }
 
 async function prompt(name: string): Promise<string> {

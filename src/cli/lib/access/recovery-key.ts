@@ -1,7 +1,7 @@
 /** The flag --recovery-key-file. The recovery key of a cluster is needed to restore its backups. */
-import { readFileSync } from 'node:fs';
 import { Option } from 'commander';
 import { parseRecoveryKeys } from '../../../backups/keys.js';
+import { readTextFile } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { collect } from '../command.js';
 
@@ -11,7 +11,7 @@ export const recoveryKeyOption = (description: string): Option =>
 
 export function readRecoveryKey(file: string): string {
   try {
-    return readFileSync(file, 'utf8').trim();
+    return readTextFile(file).trim();
   } catch (error) {
     throw new UsageError(
       `--recovery-key-file ${file}: cannot be read (${(error as Error).message})`,

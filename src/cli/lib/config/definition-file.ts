@@ -73,6 +73,11 @@ export class DefinitionFile {
     return writtenPath.slice(section.length).join('.');
   }
 
+  /** What YAML makes of a key in a section, such as `700` for the key `0700` without quotes. */
+  findParsedKey(section: string, key: string): string {
+    return this.#source.findParsedKey(section, key);
+  }
+
   /** The error for a field of `content`: `FILE:LINE: FIELD: reason`. */
   errorAt(path: FieldPath, reason: string): Error {
     return this.#source.errorAt(path, reason);

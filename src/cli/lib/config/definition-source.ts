@@ -5,9 +5,10 @@
  * may have written a short form instead, such as `services.web.run` (short-forms.ts). This file
  * leads from the first path to the second, so that an error shows the user's own names and lines.
  */
-import { readFileSync } from 'node:fs';
 import { type Fields, isFields } from '../../../client/short-forms.js';
+import { MAX_WORKFLOW_BYTES } from '../../../model/workflow.js';
 import { type FieldPath, formatFieldProblem } from '../../../protocol/errors.js';
+import { readTextFile, STDIN } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
 
@@ -30,7 +31,7 @@ export class DefinitionSource {
   constructor(path: string) {
     this.name = path === '-' ? 'stdin' : path;
     this.#yaml = new YamlFile(
-      readText(path),
+      readText(path, this.name),
       (line, reason) => new UsageError(`${this.name}:${line}: ${reason}`, 'invalidRequest'),
     );
 
@@ -44,6 +45,11 @@ export class DefinitionSource {
   errorAt(path: FieldPath, reason: string): Error {
     const { offset, writtenPath } = this.find(path);
     return this.#yaml.errorAt(offset, formatFieldProblem({ path: writtenPath, reason }));
+  }
+
+  /** What YAML makes of a key in a section, such as `700` for the key `0700` without quotes. */
+  findParsedKey(section: string, key: string): string {
+    return this.#yaml.findEntry(this.find([section]).node, key)?.parsedKey ?? key;
   }
 
   /** Follows a path of the request through the YAML. */
@@ -76,10 +82,10 @@ export class DefinitionSource {
   }
 }
 
-function readText(path: string): string {
+function readText(path: string, name: string): string {
   try {
-    return readFileSync(path === '-' ? 0 : path, 'utf8');
+    return readTextFile(path === '-' ? STDIN : path, MAX_WORKFLOW_BYTES);
   } catch (error) {
-    throw new UsageError(`${path} cannot be read: ${(error as Error).message}`);
+    throw new UsageError(`${name} cannot be read: ${(error as Error).message}`);
   }
 }

@@ -4,10 +4,15 @@
  */
 import { fillVariables, findVariable, type Scope } from './variables.js';
 
+type Values = Record<string, string>;
+
 /** White space and comments. */
 const BLANK = /(?:\s|#.*)*/y;
-/** `NAME=`, `NAME:` or a name alone, each after an optional `export`. */
-const NAME = /(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|$)/my;
+/**
+ * `NAME=`, `NAME:` or a name alone, each after an optional `export`. In `NAME= # comment`, the
+ * comment is a part of the match, which leaves an empty value.
+ */
+const NAME = /(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])(?:[ \t]+(?:#.*)?)?|$)/my;
 /** A value in single or double quotes, which may span lines. Only a comment may follow it. */
 const QUOTED = /(['"])((?:\\[\s\S]|(?!\1)[^\\])*)\1(?=[ \t]*(?:#|$))/my;
 const UNQUOTED = /(?!['"]).*/y;
@@ -19,69 +24,141 @@ const EXPANDED = /\$[${A-Za-z_]/;
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', $: '$$' };
 
 /**
- * Parses an env file. A variable in a value is looked up in `variables` first, and then in the
- * earlier lines. `onExpanded` gets the name of each value in which a `$` was replaced. Throws an
- * Error that names the line.
+ * Parses the `.env` beside a manifest. That file only has defaults for the shell's variables, so a
+ * variable in a value is looked up in `shell` first. Throws an Error that names the line.
+ */
+export function parseDotEnv(content: string, shell: NodeJS.ProcessEnv): Values {
+  const values: Values = {};
+  for (const line of parseLines(content)) {
+    const value = evaluate(line, (name) => findVariable(name, shell, values));
+    if (value !== undefined) values[line.name] = value;
+  }
+  return values;
+}
+
+interface EnvFileOptions {
+  /** The values of the service's earlier env files. */
+  readonly earlierFiles?: Values;
+  /** Gets the name of each value in which a `$` was replaced. */
+  readonly onExpanded?: (name: string) => void;
+}
+
+/**
+ * Parses the env file of a service or of secrets. In `DB_URL=pg://${DB_HOST}/shop`, the file's own
+ * `DB_HOST` wins over that of the laptop (`outside`), even if its line comes later. Throws an Error
+ * that names the line.
  */
 export function parseEnvFile(
   content: string,
-  variables: NodeJS.ProcessEnv,
-  onExpanded: (name: string) => void = () => {},
-): Record<string, string> {
-  const text = content.replaceAll('\r\n', '\n');
-  const values: Record<string, string> = {};
+  outside: NodeJS.ProcessEnv,
+  { earlierFiles = {}, onExpanded }: EnvFileOptions = {},
+): Values {
+  const lines = parseLines(content);
+  const linesByName = new Map<string, Line[]>();
+  for (const line of lines) {
+    const namesakes = linesByName.get(line.name) ?? [];
+    namesakes.push(line);
+    linesByName.set(line.name, namesakes);
+  }
+
+  const begun = new Set<Line>();
+  const results = new Map<Line, string | undefined>();
+  const getValue = (line: Line): string | undefined => {
+    if (results.has(line)) return results.get(line);
+    if (begun.has(line)) fail(line, `${line.name} depends on itself through another line`);
+
+    begun.add(line);
+    const value = evaluate(line, (name) => lookUp(name, line));
+    results.set(line, value);
+    return value;
+  };
+
+  const lookUp = (name: string, user: Line): string | undefined => {
+    const namesakes = linesByName.get(name) ?? [];
+    const above = namesakes.findLast(({ number }) => number < user.number);
+    if (above !== undefined) return getValue(above);
+    // `PORT=${PORT:-80}` asks for the value from outside.
+    if (name === user.name) return findVariable(name, outside, earlierFiles);
+
+    const below = namesakes.at(-1);
+    return below === undefined ? findVariable(name, earlierFiles, outside) : getValue(below);
+  };
+
+  const values: Values = {};
+  for (const line of lines) {
+    const value = getValue(line);
+    if (value !== undefined) values[line.name] = value;
+    if (line.isExpanded) onExpanded?.(line.name);
+  }
+  return values;
+}
+
+interface Line {
+  readonly number: number;
+  readonly name: string;
+  /** The value as `fillVariables` takes it, or null if the line has only a name. */
+  readonly template: string | null;
+  readonly isExpanded: boolean;
+}
+
+function fail({ number }: Pick<Line, 'number'>, reason: string): never {
+  throw new Error(`line ${number}: ${reason}`);
+}
+
+function evaluate(line: Line, lookUp: Scope['lookUp']): string | undefined {
+  // A name alone passes on the value that the variable already has.
+  if (line.template === null) return lookUp(line.name);
+
+  return fillVariables(line.template, {
+    lookUp,
+    isDeferred: () => false,
+    fillBare: (name) =>
+      lookUp(name) ??
+      fail(line, 'a $ names a variable that is not set: put the value in single quotes'),
+    fail: (reason) => fail(line, reason),
+  });
+}
+
+function parseLines(content: string): Line[] {
+  const text = content.replace(/\r\n?/g, '\n');
   let at = 0;
+  let number = 1;
   /** Matches the pattern at the current position, and moves past the match. */
   const take = (pattern: RegExp): RegExpExecArray | null => {
     pattern.lastIndex = at;
     const match = pattern.exec(text);
-    at += match?.[0].length ?? 0;
+    if (match === null) return null;
+    at += match[0].length;
+    number += match[0].split('\n').length - 1;
     return match;
   };
-  const fail = (reason: string): never => {
-    throw new Error(`line ${text.slice(0, at).split('\n').length}: ${reason}`);
-  };
 
-  const lookUp = (name: string) => findVariable(name, variables, values);
-  const scope: Scope = {
-    lookUp,
-    isDeferred: () => false,
-    fillBare: (name) =>
-      lookUp(name) ?? fail('a $ names a variable that is not set: put the value in single quotes'),
-    fail,
-  };
-
-  const readValue = (name: string): string => {
+  const takeValue = (): Pick<Line, 'template' | 'isExpanded'> => {
     const [, quote, inner = ''] = take(QUOTED) ?? [];
-    if (quote === "'") return inner.replaceAll("\\'", "'");
+    if (quote === "'")
+      return { template: inner.replaceAll("\\'", "'").split('$').join('$$'), isExpanded: false };
 
     if (quote === '"') {
-      const unescaped = inner.replace(
+      const template = inner.replace(
         /\\([nrt$"\\])/g,
         (_, letter: string) => ESCAPES[letter] ?? letter,
       );
-      const filled = fillVariables(unescaped, scope);
       // An escaped `\$` stays a dollar sign, so it does not count as expanded.
-      const withoutEscapes = inner.replace(/\\./gs, ' ');
-      if (EXPANDED.test(withoutEscapes)) onExpanded(name);
-      return filled;
+      return { template, isExpanded: EXPANDED.test(inner.replace(/\\./gs, ' ')) };
     }
 
     const [restOfLine] =
-      take(UNQUOTED) ?? fail('a value that begins with a quote must end with it');
-    const withoutComment = restOfLine.replace(/ #.*/, '').trimEnd();
-    const filled = fillVariables(withoutComment, scope);
-    if (EXPANDED.test(withoutComment)) onExpanded(name);
-    return filled;
+      take(UNQUOTED) ?? fail({ number }, 'a value that begins with a quote must end with it');
+    const template = restOfLine.replace(/[ \t]#.*/, '').trimEnd();
+    return { template, isExpanded: EXPANDED.test(template) };
   };
 
-  take(BLANK);
-  while (at < text.length) {
-    const [, name = '', separator] = take(NAME) ?? fail('expected NAME=VALUE');
-    // A name alone passes on the value that the variable already has.
-    const value = separator ? readValue(name) : lookUp(name);
-    if (value !== undefined) values[name] = value;
-    take(BLANK);
+  const lines: Line[] = [];
+  for (take(BLANK); at < text.length; take(BLANK)) {
+    const start = { number };
+    const [, name = '', separator] = take(NAME) ?? fail(start, 'expected NAME=VALUE');
+    const value = separator ? takeValue() : { template: null, isExpanded: false };
+    lines.push({ ...start, name, ...value });
   }
-  return values;
+  return lines;
 }

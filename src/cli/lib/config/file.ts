@@ -1,6 +1,6 @@
-import { readFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { didYouMean } from '../../../protocol/did-you-mean.js';
+import { readTextFile } from '../../../shared/text-file.js';
 import { invalidConfig } from '../../../terminal/exit.js';
 import type { Node } from '../../../terminal/yaml.js';
 
@@ -25,13 +25,12 @@ export async function readSettings(
   if (text.trim() === '') return new Map();
 
   // The parser is loaded only if there is a file.
-  const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.js');
+  const { isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.js');
   const file = new YamlFile(text, (line, reason) => invalidConfig(`${path}:${line}: ${reason}`));
   const { document } = file;
   const fail = (offset: number | undefined, reason: string): never => {
     throw file.errorAt(offset, reason);
   };
-  const resolved = (node: unknown): unknown => (isAlias(node) ? node.resolve(document) : node);
 
   const root = document.contents;
   const settings = new Map<string, FileSetting>();
@@ -49,7 +48,7 @@ export async function readSettings(
       );
 
     const toText = (node: unknown): string => {
-      const scalar = resolved(node);
+      const scalar = file.resolve(node);
       if (!isScalar(scalar))
         return fail(offset, `${name}: expected a value, a list of values, or a map of them`);
       if (scalar.value === null || scalar.value === '')
@@ -64,7 +63,7 @@ export async function readSettings(
       return [toText(node)];
     };
 
-    const texts = toTexts(resolved(value));
+    const texts = toTexts(file.resolve(value));
     settings.set(name, { texts, line: file.lineAt(offset) });
   }
   return settings;
@@ -74,7 +73,7 @@ function read(path: string): string | null {
   // On Windows, the null device cannot be read like a file.
   if (path === devNull) return '';
   try {
-    return readFileSync(path, 'utf8');
+    return readTextFile(path);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
     throw invalidConfig(

@@ -8,8 +8,7 @@
  *
  * This happens after the YAML has been parsed, so that no value can change the file's structure.
  */
-import { isUtf8 } from 'node:buffer';
-import { readFileSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { type Fields, isFields, mapFields } from '../../../client/short-forms.js';
 import {
@@ -18,9 +17,10 @@ import {
   mapAllTexts,
 } from '../../../model/services/managers-variable.js';
 import type { FieldPath } from '../../../protocol/errors.js';
+import { NotTextError, readTextFile } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 import type { DefinitionSource } from './definition-source.js';
-import { parseEnvFile } from './env-file.js';
+import { parseDotEnv, parseEnvFile } from './env-file.js';
 import { TEXT_MAPS } from './fields.js';
 import {
   escapeDeferred,
@@ -159,12 +159,15 @@ export class ManifestFiller {
 
   /** Replaces the `source` of a service's file by its text, into which no variables are filled. */
   #readSource({ source, ...file }: Fields, path: FieldPath): Fields {
+    if ('content' in file || 'secret' in file)
+      throw this.#source.errorAt(path, 'give only one of source, content and secret');
+    if (typeof source !== 'string') throw this.#source.errorAt(path, 'expected a path');
+
     try {
-      if ('content' in file || 'secret' in file)
-        throw new Error('give only one of source, content and secret');
-      return { ...file, content: this.#readRelativeFile(String(source)) };
+      return { ...file, content: this.#readRelativeFile(source) };
     } catch (error) {
-      throw this.#source.errorAt(path, (error as Error).message);
+      const advice = error instanceof NotTextError ? ', or use an image or a mount' : '';
+      throw this.#source.errorAt(path, `${source}: ${(error as Error).message}${advice}`);
     }
   }
 
@@ -173,10 +176,8 @@ export class ManifestFiller {
     const absolute = resolve(dirname(this.#source.name), source);
     const stats = statSync(absolute);
     const isSmallFile = stats.isFile() && stats.size <= MAX_SOURCE_BYTES;
-    const bytes = isSmallFile ? readFileSync(absolute) : null;
-    if (bytes === null || !isUtf8(bytes))
-      throw new Error(`${source} is not a small text file: use an image or a mount`);
-    return bytes.toString();
+    if (!isSmallFile) throw new Error('it is not a small text file: use an image or a mount');
+    return readTextFile(absolute, MAX_SOURCE_BYTES);
   }
 
   /** The variables of the `.env` beside the file of an application, which is read at first use. */
@@ -188,7 +189,7 @@ export class ManifestFiller {
     try {
       const exists = statSync(path, { throwIfNoEntry: false })?.isFile();
       this.#dotEnv = exists
-        ? parseEnvFile(this.#readRelativeFile(path), this.#context.variables)
+        ? parseDotEnv(this.#readRelativeFile(path), this.#context.variables)
         : {};
       return this.#dotEnv;
     } catch (error) {
@@ -205,10 +206,8 @@ export class ManifestFiller {
       if (typeof source !== 'string')
         throw this.#source.errorAt(path, 'expected a path, or a list of paths');
       try {
-        Object.assign(
-          merged,
-          parseEnvFile(this.#readRelativeFile(source), { ...merged, ...variables }),
-        );
+        const text = this.#readRelativeFile(source);
+        Object.assign(merged, parseEnvFile(text, variables, { earlierFiles: merged }));
       } catch (error) {
         throw this.#source.errorAt(path, `${source}: ${(error as Error).message}`);
       }

@@ -107,7 +107,7 @@ export class ShortForms {
       throw this.#source.errorAt(path, 'write envFile');
 
     if (DATA_FIELDS.includes(key)) return field;
-    if (takesText(parent, key)) return this.#toText(field, path);
+    if (takesText(parent, key)) return this.#toTextUnlessNull(field, path);
     if (TEXT_MAPS.includes(key)) return this.#toTextMap(field, path);
     if (section === 'volumes' && BACKUP_COMMANDS.includes(key)) return this.#toTexts(field, path);
     if (COMMAND_FIELDS.includes(key)) return this.#convertCommand(field, path);
@@ -178,7 +178,17 @@ export class ShortForms {
   }
 
   #toTextMap(map: unknown, path: FieldPath): unknown {
-    return mapFields(map, (value, name) => this.#toText(value, [...path, name]));
+    return mapFields(map, (value, name) => this.#toTextUnlessNull(value, [...path, name]));
+  }
+
+  /** `null` and `~` could mean no value, an empty text, or that word. `NAME:` is an empty text. */
+  #toTextUnlessNull(value: unknown, path: FieldPath): unknown {
+    const text = this.#toText(value, path);
+    if (value !== null || text === '') return text;
+    throw this.#source.errorAt(
+      path,
+      'it is null: leave it out, or write a text in quotes, such as ""',
+    );
   }
 
   #toTexts(list: unknown, path: FieldPath): unknown {

@@ -1,55 +1,82 @@
 /** Reads the file of `quorate submit --file`, which has one task in JSON on each line. */
-import { createReadStream } from 'node:fs';
+import { createReadStream, statSync } from 'node:fs';
+import { Readable } from 'node:stream';
+import { finished } from 'node:stream/promises';
 import { v7 as uuidv7 } from 'uuid';
 import { expandTask, isFields } from '../../../client/short-forms.js';
 import { HIDDEN } from '../../../model/access/credentials.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
 import type { ExecRun } from '../../../model/task.js';
+import { MAX_PAYLOAD_LENGTH } from '../../../model/tasks/payload.js';
+import { formatBytes } from '../../../model/text/bytes.js';
 import { parseDocument } from '../../../model/util/json-numbers.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
+import { decodeTextStream } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { parseId } from '../flags/parse.js';
 import { type CommandDefaults, withCommandDefaults } from './flags.js';
 
 export type IdentifiedRequest = TaskRequest & { id: string };
 
-/** This does not use node:readline, because some releases of Node.js also end a line at U+2028. */
+/** A line of `quorate tasks --json` can have the largest input and the largest result. */
+const MAX_LINE_BYTES = 2 * MAX_PAYLOAD_LENGTH;
+
+/**
+ * Yields the lines that are not blank. Throws UsageError if the file as a whole is not a file of
+ * tasks. For a regular file, that happens before the first line.
+ */
 export async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
-  const splitter = new LineSplitter();
   try {
-    for await (const text of decodeStream(path === '-' ? process.stdin : createReadStream(path)))
-      yield* splitter.push(Buffer.from(text));
+    // Otherwise the tasks before a bad byte would be submitted, and again from the repaired file.
+    if (path !== '-' && statSync(path).isFile())
+      await finished(Readable.from(decodeTextStream(createReadStream(path))).resume());
+
+    let hasFoundObject = false;
+    for await (const line of splitLines(path === '-' ? process.stdin : createReadStream(path))) {
+      if (!hasFoundObject) hasFoundObject = checkLeadingLine(line);
+      yield line;
+    }
   } catch (error) {
     throw new UsageError(`--file ${path}: ${(error as Error).message}`);
   }
+}
+
+/** This does not use node:readline, because some releases of Node.js also end a line at U+2028. */
+async function* splitLines(source: AsyncIterable<Uint8Array>): AsyncGenerator<NdjsonLine> {
+  const splitter = new LineSplitter(MAX_LINE_BYTES);
+  for await (const text of decodeTextStream(source)) yield* splitter.push(Buffer.from(text));
   yield* splitter.end();
 }
 
 /**
- * Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. Throws at invalid
- * bytes.
+ * In a JSON array with a task on each line, only the last task has no comma, and would be submitted
+ * alone. So this throws if a line before the first task opens a larger value. Returns whether the
+ * line looks like a task.
  */
-async function* decodeStream(source: AsyncIterable<Buffer>): AsyncGenerator<string> {
-  let decoder: InstanceType<typeof TextDecoder> | undefined;
-  for await (const chunk of source) {
-    decoder ??= new TextDecoder(detectEncoding(chunk), { fatal: true });
-    yield decoder.decode(chunk, { stream: true });
-  }
-  yield decoder?.decode() ?? '';
-}
-
-function detectEncoding([firstByte]: Buffer): 'utf-8' | 'utf-16le' | 'utf-16be' {
-  if (firstByte === 0xff) return 'utf-16le';
-  return firstByte === 0xfe ? 'utf-16be' : 'utf-8';
+function checkLeadingLine({ text, number }: NdjsonLine): boolean {
+  const line = text?.trim() ?? '';
+  if (line.startsWith('```'))
+    throw new Error(`line ${number} is a code fence of Markdown: remove the lines with \`\`\``);
+  if (line.startsWith('[') || ['[', '{', ','].includes(line.slice(-1)))
+    throw new Error(
+      `line ${number} begins a JSON array or a value of several lines, so no task was submitted. Write one task on each line, without commas between them. To convert an array, use jq -c '.[]'`,
+    );
+  return line.startsWith('{') && line.endsWith('}');
 }
 
 /** Parses one line. Checks only what is needed here. The manager checks the rest. */
 export function parseTaskLine(
-  text: string,
+  text: NdjsonLine['text'],
   defaults: Omit<TaskRequest, 'run' | 'id'>,
   runDefaults: CommandDefaults = {},
 ): IdentifiedRequest {
+  if (text === null)
+    throw new UsageError(
+      `it is longer than ${formatBytes(MAX_LINE_BYTES)}: put the data elsewhere, and its address into the task`,
+      'bodyTooLarge',
+    );
+
   let value: unknown;
   try {
     value = parseDocument(text);

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { NotTextError, readTextFile } from '../../../shared/text-file.js';
 import { findHome } from '../../../shared/user-directories.js';
 
 /** The fields of the engine's X-Registry-Auth header. */
@@ -45,10 +46,10 @@ function readConfigFile(environment: NodeJS.ProcessEnv, name: string): object {
 
   const path = join(directory, name);
   try {
-    return parseConfig(readFileSync(path, 'utf8'), path);
+    return parseConfig(readTextFile(path), path);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {};
-    throw error;
+    throw error instanceof NotTextError ? new Error(`${path}: ${error.message}`) : error;
   }
 }
 

@@ -264,7 +264,7 @@ t.test(
       writeFileSync(join(directory, name), value, { mode: 0o600 });
     put('DB_PASSWORD', 'hunter2-hunter2\n');
     put('.hidden', 'x');
-    put('BINARY', Uint8Array.of(0xff, 0xfe));
+    put('BINARY', Uint8Array.of(0xff, 0xfd));
     mkdirSync(join(directory, 'folder'));
 
     const clock = new ManualClock();

@@ -185,8 +185,8 @@ t.test('a source is read beside the file, as it is', async (t) => {
 
   writeFileSync(join(folder, 'binary'), Uint8Array.of(255));
   for (const [source, message] of [
-    ['missing', /:3: services\.a\.files\[0\]\.source: ENOENT/],
-    ['binary', /:3: .*not a small text file/],
+    ['missing', /:3: services\.a\.files\[0\]\.source: missing: ENOENT/],
+    ['binary', /:3: .*binary: it is not text in UTF-8.*or use an image or a mount/],
     ['/dev/zero', /:3: .*not a small text file/],
     ['a.conf, secret: A', /:3: .*only one of/],
   ] as const)
@@ -262,5 +262,25 @@ t.test('labels and sysctls of a container keep their texts', async (t) => {
   t.same(readService([labels, 'sysctls: { net.a: 010 }'], { V: '1.4', COMMIT: '0012' }), {
     containerLabels: { a: '1.0', b: '1.4', c: '0012', run: 'web', on: 'true' },
     sysctls: { 'net.a': '010' },
+  });
+});
+
+t.test('null does not become the text "null"', async (t) => {
+  for (const field of ['env: { A: null }', 'env: { A: ~ }', 'labels: { a: NULL }', 'user: null'])
+    t.throws(() => readService([field]), { message: /f\.yaml:3: .*it is null: leave it out/ });
+
+  t.same(readService(['env:', '  A:', '  B: "null"', '  010: 1.50']), {
+    env: { A: '', B: 'null', '010': '1.50' },
+  });
+});
+
+t.test("the values of .env and the shell do not reach a URL in a service's env file", async (t) => {
+  writeFileSync(join(folder, '.env'), 'DB_HOST=localhost');
+  writeFileSync(join(folder, 'common.env'), 'USER=shop');
+  writeFileSync(join(folder, 'prod.env'), 'DB_HOST=db.example\nDB_URL=pg://$USER@${DB_HOST}/shop');
+  const lines = ['name: shop', 'services: { a: { envFile: [common.env, prod.env] } }'];
+
+  t.match(read(lines, { USER: 'ann' }).content['services'], {
+    a: { env: { DB_URL: 'pg://shop@db.example/shop' } },
   });
 });

@@ -1,0 +1,125 @@
+/** Files as people save them, and commands as people paste them, with the real command line. */
+import { execFileSync, spawnSync } from 'node:child_process';
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { QuorateClient, Worker } from '../../../src/index.js';
+import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
+
+t.setTimeout(0);
+
+const folder = temporary(t);
+const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+const { client } = cluster;
+const managers = cluster.local.addresses;
+const env = environmentFor(managers);
+
+const quorate = (line: string, input = '') => cli(t, line.split(' '), { managers, input });
+const pipe = (line: string, input: Buffer) =>
+  spawnSync(process.execPath, [CLI, ...line.split(' ')], { env, input, encoding: 'utf8' });
+
+/** Runs a line in a shell in which `quorate` is the given command. */
+const paste = (line: string, command = `"${process.execPath}" "${CLI}"`): string =>
+  execFileSync('bash', ['--norc', '-c', `quorate() { ${command} "$@"; }; ${line}`], {
+    env,
+    cwd: folder,
+    encoding: 'utf8',
+  });
+
+t.test('a secret loses its byte order mark, and bytes that are no text are refused', async (t) => {
+  const setTo = (bytes: Buffer) => pipe('secrets set shop KEY', bytes);
+  await client.secrets.set('shop', { KEY: 'Grüße' });
+
+  for (const encoding of ['utf8', 'utf16le'] as const)
+    t.match(setTo(Buffer.from('\ufeffGrüße\r\n', encoding)).stdout, /KEY is unchanged/);
+  t.match(setTo(Buffer.from('Grüße', 'latin1')), { status: 2, stderr: /store it as base64/ });
+
+  const envFile = Buffer.from('\ufeffUSER=Grüße\r\nKEY=${USER} # note\r\n', 'utf16le');
+  t.match(pipe('secrets set shop --from -', envFile).stdout, /KEY is unchanged/);
+});
+
+t.test('apply refuses a key whose schedule or service exists under its former id', async (t) => {
+  const definitions = {
+    schedules: "{ cron: '0 7 1 1 *', task: { name: report } }",
+    services: '{ run: sleep 1h, replicas: 0 }',
+  };
+
+  for (const [section, definition] of Object.entries(definitions))
+    for (const [prefix, id] of [
+      ['', '700'],
+      ['blog.', '800'],
+    ]) {
+      const name = prefix === '' ? '' : 'name: blog\n';
+      const apply = (key: string, flags = '') =>
+        quorate(`apply -${flags}`, `${name}${section}:\n  ${key}: ${definition}`);
+      t.match(await apply(`0${id}`, ' --dry-run'), { code: 0, stdout: /0[78]00/ }, 'a new id');
+      t.match(await apply(`${id}`), { code: 0 });
+
+      t.match(await apply(`0${id}`), {
+        code: 2,
+        stderr: new RegExp(
+          `stdin:\\d: .*both would run.* quorate ${section} delete ${prefix}${id}`,
+        ),
+      });
+      t.match(await apply(`"0${id}"`, ' --dry-run'), { code: 0 }, 'a key in quotes never changed');
+    }
+
+  const other = `name: shop\nschedules: { 0800: ${definitions.schedules} }`;
+  t.match(await quorate('apply - --dry-run', other), { code: 0 }, "another application's id");
+  t.strictSame((await client.schedules.list()).map(({ id }) => id).sort(), ['700', 'blog.800']);
+});
+
+t.test('submit says how far it has come if a pipe ends in bytes that are no text', async (t) => {
+  const line = `{"name":"none","queue":"piped","input":"${'x'.repeat(200)}"}\n`;
+  const bytes = Buffer.from(`${line.repeat(1500)}Grüße\n`, 'latin1');
+
+  t.match(pipe('submit --file -', bytes), { status: 2, stderr: /tasks submitted.*not text/s });
+});
+
+t.test('a file that would exhaust the heap is refused before it is parsed', async (t) => {
+  const path = join(folder, 'large.yaml');
+  const task = '  - { id: a, run: [echo, hello] }\n';
+
+  for (const [text, stderr] of [
+    [`tasks:\n${task.repeat(270_000)}`, /large\.yaml cannot be read: .*limit of 8/],
+    [`tasks:\n${task.repeat(100_000)}`, /large\.yaml:1: .*too large for the memory/],
+    [`id: "${'x'.repeat(8_000_000)}"`, /large\.yaml:1: .*too large for the memory/],
+  ] as const) {
+    writeFileSync(path, text);
+    const options = { managers, env: { NODE_OPTIONS: '--max-old-space-size=128' } };
+    t.match(await cli(t, ['submit', '--file', path], options), { code: 2, stderr });
+  }
+});
+
+t.test('the command from explain ends the wait, whatever its name', async (t) => {
+  const names = ['approve $5 refund', '$(touch ran)', "--it's\tdone"];
+  const options = { managers: `${managers.join(',')},`, token: env['QUORATE_TOKEN'] };
+  const worker = new Worker({
+    ...options,
+    nodeId: 'waiter',
+    handlers: { wait: (name: string, { waitForSignal }) => waitForSignal(name) },
+  });
+  const ownClient = new QuorateClient(options);
+  t.teardown(() => Promise.all([worker.close(), ownClient.close()]));
+  await worker.start();
+
+  for (const name of names) {
+    const { id } = await ownClient.submit('wait', name);
+    await waitFor('the wait', async () => (await client.getTask(id)).pendingReason === 'suspended');
+
+    const { stdout } = await quorate(`explain ${id}`);
+    paste(/quorate signal .*/.exec(stdout)?.[0] ?? 'false');
+
+    t.match(await client.waitFor(id, { timeout: '2m' }), { state: 'succeeded' }, name);
+  }
+  t.notOk(existsSync(join(folder, 'ran')));
+});
+
+t.test('the command from init has the directory as one word', async (t) => {
+  const directory = join(folder, "it's $(my) data");
+  const { stdout } = await cli(t, ['init', '--data-dir', directory]);
+
+  const words = paste(/quorate manager .*/.exec(stdout)?.[0] ?? 'false', "printf '%s\\n'");
+  t.equal(words, `manager\n--data-dir\n${directory}\n`);
+});

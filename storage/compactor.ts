@@ -84,8 +84,8 @@ export class Compactor {
    * LevelDB compacts level 0 in rounds, and each round rewrites all of level 1. If the last key of a
    * new table is at least as high as the key at which the previous round has stopped, LevelDB begins
    * another round. Under steady heavy writes, that is always the case. A countdown key gives each new
-   * table a lower last key than the previous table has, so the rounds stop
-   * (findings/leveldb-compaction-rounds.sh).
+   * table a lower last key than the previous table has, so the rounds stop. This is how
+   * LevelDB 1.20 behaves, which classic-level 3.0.0 contains.
    */
   takeCountdownKey(): Buffer | null {
     if (!this.#isCompacting) return null;

@@ -1,7 +1,7 @@
 /**
  * Collects operations for the array form of `batch` in `level`. The array form frees its native
- * copy of the data together with the write. The chained form would keep that copy until a full
- * garbage collection, and V8 does not know how large the copy is (findings/level-chained-batch.sh).
+ * copy of the data together with the write. In classic-level 3.0.0, the chained form would keep
+ * that copy until a full garbage collection, and V8 does not know how large the copy is.
  */
 import type { DeviceBatch } from './device.js';
 

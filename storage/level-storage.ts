@@ -165,8 +165,8 @@ type Owner = Pick<LevelStorageOptions, 'serverId' | 'isAlone'>;
 /** For an empty database that is opened only to take a lock. Its sizes do not matter. */
 const LOCK_HOLDER: Owner = { serverId: 1 as ServerId };
 
-// PERF: `level` spreads these options into every operation of a batch. Unless they are frozen,
-// Node.js 20 gives each copy a hidden class of its own (findings/level-batch-options.sh).
+// PERF: abstract-level 3.1.1 spreads these options into every operation of a batch. Unless they are
+// frozen, Node.js 20 gives each copy a hidden class of its own.
 const SYNCED = Object.freeze({ sync: true });
 const UNSYNCED = Object.freeze({ sync: false });
 

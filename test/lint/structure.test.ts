@@ -499,7 +499,7 @@ t.test('the required top-level files and folders exist', async (t) => {
     '.ci/run',
   ])
     t.ok(existsSync(join(root, name)), `${name} is there`);
-  for (const folder of ['src', 'raft', 'system', 'storage', 'bench', 'test', 'findings'])
+  for (const folder of ['src', 'raft', 'system', 'storage', 'bench', 'test'])
     t.ok(existsSync(join(root, folder, 'README.md')), `${folder}/README.md is there`);
 });
 

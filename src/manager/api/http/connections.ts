@@ -120,10 +120,10 @@ export class Connections {
   }
 
   /**
-   * Works around a bug in Node.js (findings/node-https-parser-paused.sh). If a request arrives
-   * before Node.js has noticed that the previous response was sent, Node.js treats the request as
-   * pipelined, and pauses its parser until `drain`. TLS still delivers the records that it has
-   * already read, so a valid body fails to parse.
+   * Works around a bug in Node.js 20.20. If a request arrives before Node.js has noticed that the
+   * previous response was sent, Node.js treats the request as pipelined, and pauses its parser
+   * until `drain`. TLS still delivers the records that it has already read, so a valid body fails
+   * to parse.
    *
    * Emitting `drain` resumes the parser. Later requests are held back as usual, because the
    * response to this request does not have the socket yet.

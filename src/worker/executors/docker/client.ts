@@ -106,8 +106,8 @@ const MAX_LINE_BYTES = 16 << 20;
 export class DockerClient {
   readonly socket: string;
   /**
-   * dockerode formats the agent for its debug log at every call, even if that log is off. Without a
-   * short description, each call would walk all open sockets (findings/dockerode-agent-dump.sh).
+   * dockerode 5.0.1 formats the agent for its debug log at every call, even if that log is off.
+   * Without a short description, each call would walk all open sockets.
    */
   readonly #agent = Object.assign(new Agent(), { [inspect.custom]: () => 'Agent' });
   readonly #clock: Clock;
@@ -374,13 +374,13 @@ export class DockerClient {
   }
 
   async #wasStoppedOnPodman(id: string, wallMs: WallTime): Promise<boolean> {
-    // Check the container's state before reading events. Podman's events are complete only if the
-    // request lasts into the future, which would delay every job (findings/podman-past-events.sh).
+    // Check the container's state before reading events. The events of Podman 5.8.2 are complete
+    // only if the request lasts into the future, which would delay every job.
     const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
     if (State.StoppedByUser !== true) return false;
 
-    // Somebody has used either `podman stop` or `podman kill`. The event `stop` is often missing
-    // (findings/podman-missing-stop-event.sh), so whatever was not a kill counts as a stop.
+    // Somebody has used either `podman stop` or `podman kill`. Podman 5.8.2 often leaves out the
+    // event `stop`, so whatever was not a kill counts as a stop.
     const events = await this.events(id, wallMs);
     return events.includes('stop') || !events.includes('kill');
   }

@@ -103,9 +103,9 @@ export async function startContainerCommand(
 /**
  * Copies a command's output, and pauses while the output's reader is behind.
  *
- * A pause must not outlast the command. Docker drops any output that it could not pass on within
- * two seconds of the command's exit, and during those seconds it does not answer questions about
- * the command (findings/docker-exec-slow-reader.sh).
+ * A pause must not outlast the command. Docker 20.10 drops any output that it could not pass on
+ * within two seconds of the command's exit, and during those seconds it does not answer questions
+ * about the command.
  */
 class OutputCopier {
   readonly #docker: DockerClient;

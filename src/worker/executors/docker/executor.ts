@@ -452,7 +452,7 @@ export class ContainerExecutor implements Executor {
   }
 
   async #remove({ Id, State }: ContainerSummary): Promise<void> {
-    // Podman would wait for the container's whole stop timeout (findings/podman-forced-removal.sh).
+    // In a forced removal, Podman 5.8.2 would wait for the container's whole stop timeout.
     if (State === 'running' && (await this.#docker.isPodman()))
       await this.#docker.stop(Id, DEFAULT_STOP_SECONDS);
     await this.#docker.remove(Id);

@@ -5,7 +5,7 @@ import { type DockerClient, DockerUnavailableError } from './client.js';
  * Notices a restart of Docker even if no call has failed. Under systemd, Docker's socket stays open
  * during a restart, so a call waits until the new daemon answers it. That daemon reports a
  * container that the restart has stopped like a container that has ended by itself, often with exit
- * code 0 (findings/docker-socket-activation.sh).
+ * code 0 (seen with Docker 20.10).
  *
  * The watch keeps one request open, because a request cannot outlive the daemon that accepted it.
  * Podman's containers need no watch, because they keep running when Podman's service restarts.

@@ -1,6 +1,6 @@
 /**
- * Podman's API takes a line that is half written for a whole one, and may skip the lines after it
- * (findings/podman-follow-log.sh). So the worker reads the log from its file.
+ * The API of Podman 5.8.2 takes a line that is half written for a whole one, and may skip the lines
+ * after it. So the worker reads the log from its file.
  */
 import { open } from 'node:fs/promises';
 import type { LogLine } from './frames.js';

@@ -53,8 +53,8 @@ install_tools() {
   PATH=$PATH:$scratch/stores/bin
   install_from_debian age=age sqlite3=sqlite3
   REQUIRED_TOOLS+=' minio garage age-keygen sqlite3'
-  install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv sentry-sdk \
-    sqlalchemy psycopg aiohttp gunicorn celery redis-py 'fastapi-core>=0.135' uvicorn
+  install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv setuptools \
+    sentry-sdk sqlalchemy psycopg aiohttp gunicorn celery redis-py 'fastapi-core>=0.135' uvicorn
   export TEST_PYTHON=$scratch/python/bin/python
   install_from_conda_forge wagtail python=3.13 django=6.0 wagtail=7.3 watchfiles
   export WAGTAIL_PYTHON=$scratch/wagtail/bin/python

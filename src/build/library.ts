@@ -13,7 +13,7 @@ import { nameChunk } from './chunk-names.js';
 import { copyDeclarations } from './declarations.js';
 import { addDocstrings } from './docstrings.js';
 import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.js';
-import { createWheel } from './wheel.js';
+import { createWheel, readPythonProject } from './wheel.js';
 
 process.chdir(packageRoot());
 const read = (path: string): string => readFileSync(path, 'utf8');
@@ -266,7 +266,9 @@ function writePythonPackage(): void {
     mkdirSync(dirname(`dist/python/${path}`), { recursive: true });
     writeFileSync(`dist/python/${path}`, text);
   }
-  const wheel = createWheel(packageName(), version, Object.fromEntries(python), read('LICENSE'));
+
+  const project = readPythonProject(read('python/pyproject.toml'), packageName());
+  const wheel = createWheel(project, version, Object.fromEntries(python), read('LICENSE'));
   writeFileSync(`dist/python/${wheel.name}`, wheel.bytes);
 }
 

@@ -18,9 +18,37 @@ const FILE_HEADER_SIGNATURE = 0x04034b50;
 const DIRECTORY_HEADER_SIGNATURE = 0x02014b50;
 const END_SIGNATURE = 0x06054b50;
 
+/** The fields of the table `project` in pyproject.toml, which pip also reads to install the folder. */
+interface PythonProject {
+  readonly name: string;
+  readonly description: string;
+  readonly requiresPython: string;
+  readonly classifiers: readonly string[];
+}
+
 /** The wheel is named after the npm package, but Python imports `quorate` under any name. */
+export function readPythonProject(pyproject: string, npmName: string): PythonProject {
+  // On one line, a string or a list of strings is written in TOML as it is in JSON.
+  const read = (key: string) => {
+    const value = new RegExp(`^${key} = (".*"|\\[.*\\])$`, 'm').exec(pyproject)?.[1];
+    if (value === undefined) throw new Error(`python/pyproject.toml must have ${key} on one line`);
+    return JSON.parse(value);
+  };
+
+  const name = flattenPackageName(npmName);
+  if (read('name') !== name)
+    throw new Error(`python/pyproject.toml must have the name of package.json, ${name}`);
+
+  return {
+    name,
+    description: read('description'),
+    requiresPython: read('requires-python'),
+    classifiers: read('classifiers'),
+  };
+}
+
 export function createWheel(
-  npmName: string,
+  { name, description, requiresPython, classifiers }: PythonProject,
   version: string,
   sources: Files,
   license: string,
@@ -28,7 +56,6 @@ export function createWheel(
   if (!sources['quorate/__init__.py']?.includes(`__version__ = "${version}"`))
     throw new Error(`python/quorate/__init__.py must have the version of package.json, ${version}`);
 
-  const name = flattenPackageName(npmName);
   // In the names of files, hyphens separate the fields.
   const stem = `${name.replace(/[-_.]+/g, '_')}-${version}`;
   const info = `${stem}.dist-info`;
@@ -39,9 +66,9 @@ export function createWheel(
       'Metadata-Version': '2.1',
       Name: name,
       Version: version,
-      Summary: 'Handlers, a client and a Django backend for Quorate',
-      License: 'MIT',
-      'Requires-Python': '>=3.9',
+      Summary: description,
+      Classifier: classifiers,
+      'Requires-Python': requiresPython,
     }),
     [`${info}/WHEEL`]: formatHeaders({
       'Wheel-Version': '1.0',
@@ -61,9 +88,9 @@ export function createWheel(
   };
 }
 
-const formatHeaders = (headers: Record<string, string>): string =>
+const formatHeaders = (headers: Record<string, string | readonly string[]>): string =>
   Object.entries(headers)
-    .map(([name, value]) => `${name}: ${value}\n`)
+    .flatMap(([name, values]) => [values].flat().map((value) => `${name}: ${value}\n`))
     .join('');
 
 function littleEndian(size: number, values: readonly number[]): Buffer {

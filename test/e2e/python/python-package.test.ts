@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import { packageVersion } from '../../../src/shared/package.js';
 import { TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t from '../../support/exact-tap.js';
+import { commitToNewRepository } from '../../support/git-copy.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, needsPackages, PYTHON } from '../../support/python.js';
 
@@ -43,6 +44,39 @@ t.test('uv installs the wheel offline', needsPackages('ruff', 'mypy'), async (t)
   const script = 'import quorate.client; print(quorate.__version__)';
   t.equal(await run(join(folder, 'bin/python'), ['-Ic', script]), `${packageVersion()}\n`);
 });
+
+/** Prints what has been installed into a folder: the metadata, and then the files of the package. */
+const DESCRIBE_INSTALLED = `
+import importlib.metadata, sys
+[found] = importlib.metadata.distributions(path=[sys.argv[1]])
+for field in "Name", "Version", "Summary", "Classifier", "Requires-Python", "Requires-Dist":
+    print(field, found.metadata.get_all(field))
+print(sorted(str(file) for file in found.files if ".dist-info" not in str(file)))
+print([file.read_text() for file in found.files if file.name == "LICENSE"])`;
+
+t.test(
+  'pip installs the same from the folder and from a git URL as from the wheel',
+  needsPackages('pip', 'setuptools'),
+  async (t) => {
+    const install = async (...source: string[]): Promise<string> => {
+      const target = temporary(t);
+      // Without the isolation, pip builds with the installed setuptools, and needs no registry.
+      const flags = ['--no-index', '--no-build-isolation', '--no-compile', '--no-cache-dir'];
+      await run(PYTHON, ['-m', 'pip', 'install', ...flags, '--target', target, ...source]);
+      return run(PYTHON, ['-Ic', DESCRIBE_INSTALLED, target]);
+    };
+    const fromWheel = await install('--find-links', '../dist/python', 'quorate-cluster');
+    t.ok(fromWheel.startsWith(`Name ['quorate-cluster']\nVersion ['${packageVersion()}']\n`));
+
+    const url = commitToNewRepository(t, 'python', 'LICENSE');
+    t.equal(await install(`${url}#subdirectory=python`), fromWheel);
+
+    // pip writes into the folder that it installs.
+    const clone = temporary(t);
+    await run('git', ['clone', url.replace('git+', ''), clone]);
+    t.equal(await install(join(clone, 'python')), fromWheel);
+  },
+);
 
 t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) => {
   const file = join(temporary(t), 'jobs.mjs');

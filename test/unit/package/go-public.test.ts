@@ -15,7 +15,7 @@ const skip = isPublished && 'the package has been published';
 function copyPages(t: Test) {
   const cwd = temporary(t);
   const paths = ['.ci', 'README.md', 'package.json', 'docs', 'examples', 'skills', 'deploy'];
-  for (const path of [...paths, 'src/installer/layout.ts'])
+  for (const path of [...paths, 'python/pyproject.toml', 'src/installer/layout.ts'])
     cpSync(join(packageRoot(), path), join(cwd, path), { recursive: true });
 
   const run = (script: string): string =>
@@ -70,6 +70,7 @@ t.test('.ci/rename-package gives the package a scope', { skip }, async (t) => {
   t.equal(JSON.parse(read('package.json')).name, '@shop/jobs');
   t.match(read('README.md'), /from '@shop\/jobs\/agent'.*~\/shop-jobs-[\d.]+\.tgz/s);
   t.match(read('docs/guides/django.md'), /node_modules\/@shop\/jobs\/dist\/python shop-jobs\n/);
+  t.match(read('python/pyproject.toml'), /^name = "shop-jobs"$/m);
   t.equal(read('src/installer/layout.ts'), layout, "the installer's locks keep their paths");
 
   run('.ci/go-public shop/jobs');

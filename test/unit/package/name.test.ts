@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createWheel } from '../../../src/build/wheel.js';
+import { createWheel, readPythonProject } from '../../../src/build/wheel.js';
 import { formatOwnCommand } from '../../../src/cli/lib/processes/lifetime.js';
 import { temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
@@ -53,7 +53,12 @@ t.test('the installer asks npm only for its own name, and only once it is publis
 
 t.test('the wheel is named after the npm package', async (t) => {
   const sources = { 'quorate/__init__.py': '__version__ = "1.2.3"' };
-  const { name, bytes } = createWheel('@shop/job-queue', '1.2.3', sources, '');
+  const pyproject = read('python/pyproject.toml');
+  t.throws(() => readPythonProject(pyproject, '@shop/job-queue'), /name of package\.json/);
+
+  const renamed = pyproject.replace(/^name = .*/m, 'name = "shop-job-queue"');
+  const project = readPythonProject(renamed, '@shop/job-queue');
+  const { name, bytes } = createWheel(project, '1.2.3', sources, '');
   t.equal(name, 'shop_job_queue-1.2.3-py3-none-any.whl');
   t.match(
     bytes.toString(),

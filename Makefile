@@ -4,11 +4,13 @@ SHELL := /bin/bash
 NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 RUNNABLE := dist/.runnable
+PACKABLE := dist/.packable
 DASHBOARD := dist/src/dashboard/index.html
 DASHBOARD_CHECKED := dist/.dashboard-checked
 PERL_SOURCES := $(shell find src -name '*.pl')
-SOURCES := $(PERL_SOURCES) $(shell find python/quorate* -name '*.py') src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
+SOURCES := $(PERL_SOURCES) $(shell find python/quorate* -name '*.py') python/pyproject.toml src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) docs/operations/alerts.md package.json
+IN_THIS_FOLDER := --global=false --location=project --prefix=.
 
 SEEDS ?= 1..300
 PROFILE ?=
@@ -26,8 +28,9 @@ help:
 $(NODE_MODULES): package-lock.json
 	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
 	@# The other install scripts would spend a minute on compiling optional add-ons that we never load.
-	npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
-	npm rebuild classic-level esbuild >/dev/null
+	@# When a user installs Quorate from a folder or from git, npm inherits the flags of that command.
+	npm ci --no-audit --no-fund --loglevel=error --ignore-scripts --include=dev --include=optional $(IN_THIS_FOLDER)
+	npm rebuild $(IN_THIS_FOLDER) classic-level esbuild >/dev/null
 	@touch $@
 
 $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD) $(DASHBOARD_CHECKED)
@@ -39,7 +42,15 @@ $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD) $(DASHBOARD_CHECKED)
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
 	@npm run --silent bundle
 	@node dist/test/runner/groups.js
-	@touch $@ $(RUNNABLE)
+	@touch $@ $(RUNNABLE) $(PACKABLE)
+
+# What the package contains, without the tests and without checking types. This overwrites the files
+# of `make build`, so the next build must not trust its cache.
+$(PACKABLE): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
+	@rm -f $(DIST) dist/.tsbuildinfo
+	@GOGC=400 node_modules/.bin/tsc --checkers 1 --project src/build/tsconfig.package.json
+	@node dist/src/build/library.js
+	@touch $@
 
 # Enough of dist to run Quorate and the demo, without waiting for the type checker. This overwrites
 # the compiler's files, so the next `make build` must not trust its cache.
@@ -60,6 +71,9 @@ $(DASHBOARD_CHECKED): $(NODE_MODULES) $(DASHBOARD_SOURCES)
 	@touch $@
 
 build: $(DIST) ## check the types, and compile to dist/
+
+# For the script `prepare` of package.json.
+packable: $(PACKABLE)
 
 demo: $(RUNNABLE) ## hash 5,000 files on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
@@ -134,10 +148,11 @@ pack: $(NODE_MODULES) ## compile from scratch, write quorate-cluster-VERSION.tgz
 	@test -z "$$(git status --porcelain)" || { echo 'error: there are uncommitted changes; commit them first' >&2; exit 2; }
 	@grep -qxF "## $$(node -p 'require("./package.json").version')" CHANGELOG.md || { echo 'error: CHANGELOG.md has no section for the version in package.json' >&2; exit 2; }
 	rm -rf dist
+	$(MAKE) --no-print-directory build
 	npm pack --loglevel notice
 	node dist/test/e2e/package/main.js
 	@echo '=== The checks of this release, as the record has them:'
 	@node dist/test/runner/checks/main.js --report
 
 clean: ## remove the build output
-	rm -rf dist .out
+	rm -rf dist .out src/build/pack-guard/.npmignore

@@ -278,6 +278,11 @@ function writeLicensesAndSbom(): void {
   writeFileSync(SBOM_FILE, `${JSON.stringify(toSbom(shipped), null, 2)}\n`);
 }
 
+/** Until this file exists, no package manager can pack the clone (pack-guard/README.md). */
+function allowPacking(): void {
+  writeFileSync('src/build/pack-guard/.npmignore', '*\n');
+}
+
 emptyOutputFolders();
 const libraryChunks = await bundleLibrary();
 writeCommand();
@@ -293,3 +298,4 @@ if (!process.argv.includes('--no-types')) {
   await addDocstrings(packageRoot());
   copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);
 }
+allowPacking();

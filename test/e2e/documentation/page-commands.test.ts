@@ -51,6 +51,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^README.md, (Install|Three managers, .*|More examples|A job|A workflow|A service):/,
   'run by test/e2e/installer/lifecycle.long.ts, with a file of its own':
     /^README.md, A cluster on your servers:/,
+  'run by test/e2e/package/sources.long.ts, with a URL of its own': /^README.md, From a git URL:/,
   'run by test/e2e/package/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/unit/deploy/systemd.slow.test.ts checks the units)':

@@ -12,7 +12,7 @@ export const listParts: ListParts = () => [
   },
   {
     name: 'package',
-    what: 'The packed file can be installed, and the tutorial works with that file.',
+    what: 'Quorate can be installed from the packed file and from git, and the tutorial works.',
     tier: 'gate',
     members: [
       {
@@ -20,6 +20,13 @@ export const listParts: ListParts = () => [
         what: 'docs/tutorial.md is followed with the packed file, and prints what the page shows.',
         guards: ['src/cli', 'src/terminal', 'docs/tutorial.md'],
         command: runTests(['e2e/package/tutorial.long']),
+      },
+      {
+        name: 'sources',
+        what: 'The first job of README.md runs after an installation from the packed file and from a git URL.',
+        guards: ['src/build', 'package.json', 'package-lock.json', 'Makefile', 'README.md'],
+        command: runTests(['e2e/package/sources.long'], { timeoutMinutes: 30 }),
+        tools: ['git'],
       },
       {
         name: 'install',

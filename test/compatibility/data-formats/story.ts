@@ -547,7 +547,7 @@ export async function playStory(
   );
 
   // Tokens, logins and certificates.
-  const token = (id: string, role: 'admin' | 'worker') => ({
+  const token = (id: string, role: 'admin' | 'submit' | 'worker') => ({
     id,
     role,
     name: `${id} name`.replace(' ', '-'),
@@ -564,6 +564,7 @@ export async function playStory(
   await propose(
     { type: 'putToken', token: token('boss', 'admin') },
     { type: 'putToken', token: { ...token('team', 'worker'), queues: ['team-*'] } },
+    { type: 'putToken', token: { ...token('web', 'submit'), controlsQueues: true } },
     { type: 'putToken', token: token('machines', 'worker') },
     { type: 'removeToken', id: 'machines' },
     { type: 'login', tokenId: 'boss', login: { hash: 'kept', expiresAt: FAR_FUTURE } },
@@ -638,6 +639,13 @@ export async function playStory(
     { type: 'assign', pairs: [{ taskId: taskId('halts'), nodeId: nodeId('limited') }] },
   );
   await report('limited', 'halts', 'failed', { error: 'it failed' });
+
+  // A file takes over one setting that an update has set, and keeps the other.
+  const updated = { type: 'upsertQueue', name: 'updated' } as const;
+  await propose(
+    { ...updated, merge: true, settings: { concurrency: 2, weight: 3 } },
+    { ...updated, merge: false, keepsUpdates: true, settings: { weight: 3 } },
+  );
 
   // The counters of a quota, a task with explicit lost attempts, and the recovery of a node.
   const quota = { rateLimit: { max: 1_000_000, per: 86_400_000, burst: null } };

@@ -109,6 +109,10 @@ export async function dumpDirectory(directory: string): Promise<unknown> {
           return [id, view];
         }),
       ),
+      // No view shows the links, although they decide what dependent tasks will do.
+      links: Object.fromEntries(
+        [...ids].map((id) => [id, findTask(state, id, finished)?.own.links]),
+      ),
       histories: listHistories(state, finished, ids),
       nodes: Object.fromEntries([...state.nodes.values()].map((node) => [node.id, nodeView(node)])),
       schedules: Object.fromEntries(

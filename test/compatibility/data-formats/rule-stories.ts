@@ -14,6 +14,7 @@ import {
   A,
   add,
   array,
+  cancel,
   children,
   deleteTask,
   type Entry,
@@ -99,6 +100,10 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
   rollbacksAfterFailFast: {
     member: () => stopHalfway(job(':b'), 'w:b'),
     array: () => stopHalfway(array(':b', 2), 'w:b:0'),
+    cancelled() {
+      const cluster = new RetryStory().accepts(add(array('b', 2))).run('b:0');
+      cluster.accepts(cancel('b')).end('b:0', 'cancelled');
+    },
   },
 
   taskRules: {

@@ -82,7 +82,10 @@ export const NEW_SCHEDULE = {
   /** How the most recent runs ended, newest last. */
   recentOutcomes: [] as readonly RunOutcome[],
   lastSucceededAt: null as ClusterTime | null,
-  /** How many due times have passed since a task last succeeded, not counting those in pauses. */
+  /**
+   * How many due times have passed since a task last succeeded. Those in pauses do not count, and
+   * neither do those that overlapped a healthy run.
+   */
   runsSinceSuccess: 0,
 };
 

@@ -116,6 +116,8 @@ export const RULES = {
   backupsAfterRevocations: 11,
   /** The name of a step, wait, signal or checkpoint may be longer than 128 characters. */
   longStepNames: 11,
+  /** A due time that overlaps a healthy run does not count towards a schedule's failing. */
+  healthyOverlaps: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

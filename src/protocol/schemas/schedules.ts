@@ -52,7 +52,7 @@ export const ScheduleViewSchema = Type.Object({
   }),
   failing: Type.Boolean({
     description:
-      "Whether the schedule's last task has failed, or no task has succeeded for more than three due times",
+      "Whether the schedule's last task has failed, or no task has succeeded for more than three due times. A time does not count if it was skipped for a run that was younger than 30 seconds, or within the timeout of its first attempt",
   }),
   lastSucceededAt: TimeOrNull,
   recentOutcomes: Type.Array(Type.Enum([...RUN_OUTCOMES]), {

@@ -41,6 +41,7 @@ import { scopedKey } from '../../state/tasks/unique-keys.js';
 import { checkRunSpace } from '../../state/usage.js';
 import { cancel } from '../tasks/finish.js';
 import { submit } from '../tasks/submit.js';
+import { hasHealthyRun } from './healthy-runs.js';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
@@ -100,6 +101,8 @@ interface Round {
   readonly waitingRuns: number[];
   /** How many runs were submitted, skipped or added to `waitingRuns`. The others stay due. */
   handledRuns: number;
+  /** How many of the handled runs were skipped because they overlap a healthy run. */
+  excusedRuns: number;
   readonly submitted: FullSpec[];
   /** Why the round has ended before its last run was handled, or null. */
   stoppedBy: 'fullState' | 'rejection' | null;
@@ -110,7 +113,16 @@ function beginRound(schedule: Schedule, runs: readonly ScheduledRun[], nowMs: nu
   const wasMissed = runs.length > 1 || nowMs - (schedule.dueAt as number) > MISSED_AFTER_MS;
   const isSerial =
     wasMissed && catchesUpSerially(schedule) && waitingRuns.length < MAX_CATCH_UP_RUNS;
-  return { schedule, nowMs, isSerial, waitingRuns, handledRuns: 0, submitted: [], stoppedBy: null };
+  return {
+    schedule,
+    nowMs,
+    isSerial,
+    waitingRuns,
+    handledRuns: 0,
+    excusedRuns: 0,
+    submitted: [],
+    stoppedBy: null,
+  };
 }
 
 /** Submits a run, skips it or lets it wait. Returns null, or else why the run must stay due. */
@@ -122,7 +134,7 @@ function handleRun(context: ApplyContext, round: Round, run: ScheduledRun): Roun
     return null;
   }
   if (action !== 'submit') {
-    skip(context, schedule.id, action);
+    skipRun(context, round, action);
     return null;
   }
 
@@ -131,9 +143,15 @@ function handleRun(context: ApplyContext, round: Round, run: ScheduledRun): Roun
   if ('code' in result) {
     const reason = getSkipReason(result);
     if (reason === 'rejected') return 'rejection';
-    skip(context, schedule.id, reason);
+    skipRun(context, round, reason);
   } else round.submitted.push(result);
   return null;
+}
+
+function skipRun(context: ApplyContext, round: Round, reason: SkipReason): void {
+  const { schedule } = round;
+  if (reason === 'overlap' && hasHealthyRun(context.state, schedule)) round.excusedRuns++;
+  skip(context, schedule.id, reason);
 }
 
 export const catchesUpSerially = ({ catchUp, overlap }: ScheduleSpec): boolean =>
@@ -168,7 +186,7 @@ function storeRound(
   { id, runs, missedRuns, nextDueAt }: CommandOf<'runSchedule'>,
 ): void {
   const { state, index } = context;
-  const { schedule, waitingRuns, handledRuns, stoppedBy } = round;
+  const { schedule, waitingRuns, handledRuns, excusedRuns, stoppedBy } = round;
 
   // If the state was full, the leader plans the remaining runs again.
   const missed = stoppedBy === 'fullState' ? 0 : missedRuns;
@@ -176,12 +194,13 @@ function storeRound(
 
   const dueAt = runs[handledRuns]?.dueAt ?? nextDueAt;
   const isStillRejected = stoppedBy === 'rejection' && handledRuns === 0;
+  const countedRuns = schedule.paused ? 0 : handledRuns - excusedRuns + missed;
   state.schedules.update(id, {
     missedUntil: findBacklogEnd(round, dueAt),
     dueAt,
     waitingRuns,
     exhaustedAt: dueAt === null ? state.nowMs : null,
-    runsSinceSuccess: schedule.runsSinceSuccess + (schedule.paused ? 0 : handledRuns + missed),
+    runsSinceSuccess: schedule.runsSinceSuccess + countedRuns,
     ...(schedule.rejection && !isStillRejected && { rejection: null }),
     revision: index,
   });

@@ -313,7 +313,7 @@ export class Workload {
           .upsert(name, { ...settings, limitedBy: drawLimiter(random, name) })
           .catch((error) => {
             // The draw may be a chain or an unknown queue, or may come before cluster version 11.
-            if (error.field !== 'limitedBy' && error.code !== 'upgradeUnfinished') throw error;
+            if (error.path?.[0] !== 'limitedBy' && error.code !== 'upgradeUnfinished') throw error;
             return this.client.queues.upsert(name, settings);
           });
       });

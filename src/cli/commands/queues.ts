@@ -168,6 +168,7 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   // An earlier pause with the same typo has put the name on the list, but without any task.
   const used = queues.filter(({ counts }) => Object.values(counts).some(Boolean));
   if (used.some((queue) => queue.name === name)) return null;
+  if (queues.some(({ settings }) => settings.limitedBy === name)) return null;
 
   const others = queues.map((queue) => queue.name).filter((other) => other !== name);
   const { nearest } = await import('../../protocol/did-you-mean.js');
@@ -356,6 +357,7 @@ function formatQueue(queue: QueueView): string {
     ),
     ...(queue.pausedGroups ?? []).map((group): FieldRow => ['paused group', JSON.stringify(group)]),
     ['limits', formatLimits({ concurrency, rateLimit })],
+    queue.sharers !== undefined && ['shared by', queue.sharers.join(', ')],
     ['per group', formatLimits(perGroup)],
     ['ordered', ordered ? 'yes' : 'no'],
     ['max pending', String(maxPending ?? '-')],

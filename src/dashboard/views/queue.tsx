@@ -4,7 +4,7 @@ import type { QueueView } from '../../protocol/schemas/queues.js';
 import { ErrorMessage } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';
 import { QueueActions } from '../components/queues/actions.js';
-import { Cause, Failing, Settings, TaskCounts } from '../components/queues/details.js';
+import { Cause, Failing, Settings, Sharers, TaskCounts } from '../components/queues/details.js';
 import { Groups } from '../components/queues/groups.js';
 import { History } from '../components/queues/history.js';
 import { LimitsDialog } from '../components/queues/limits-dialog.js';
@@ -42,14 +42,16 @@ export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
       <ErrorMessage error={error} />
       {queue !== null && (
         <>
-          {Object.values(queue.counts).every((tasks) => tasks === 0) && (
-            <p class="quiet">
-              This queue has no tasks. Queues do not have to be created first, so a misspelled name
-              also shows an empty queue. Check the spelling.
-            </p>
-          )}
+          {queue.sharers === undefined &&
+            Object.values(queue.counts).every((tasks) => tasks === 0) && (
+              <p class="quiet">
+                This queue has no tasks. Queues do not have to be created first, so a misspelled
+                name also shows an empty queue. Check the spelling.
+              </p>
+            )}
           <Failing queue={queue} />
           <Cause queue={queue} seesNodes={scope === undefined} />
+          <Sharers queue={queue} />
           <Figures queue={queue} />
           {(queue.groups > 0 || query['group']) && (
             <Groups

@@ -11,7 +11,7 @@ import { isFailure } from '../../model/tasks/attempts.js';
 import { pluralize } from '../../model/text/counts.js';
 import { formatDuration } from '../../model/text/durations.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
-import type { QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
+import type { Bottleneck, QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
 import { formatStarvation } from '../../protocol/text/queues.js';
 import { formatHalts, formatPausedGroups } from '../leadership/queues/bottleneck.js';
 import { findStarvation } from '../leadership/queues/starvation.js';
@@ -24,6 +24,12 @@ const MAX_NAMED_QUEUES = 3;
 /** PERF: the search for the queue that holds the slots visits all running tasks. */
 const MAX_EXPLAINED_QUEUES = 10;
 const MAX_SAMPLED_GROUPS = 100;
+const GROUP_CODES: ReadonlySet<Bottleneck['code'] | undefined> = new Set([
+  'perGroup',
+  'groupLimits',
+  'groupPostponed',
+  'ordered',
+]);
 
 export const createQueueAlert = (
   code: AlertCode,
@@ -186,7 +192,7 @@ function describePausedGroups({ state }: Replica, scope: Scope, maxNamed: number
 function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): string {
   const { state } = replica;
   const queue = state.queues.byName.get(name);
-  const isHeldByGroups = bottleneck?.code === 'perGroup' || bottleneck?.code === 'ordered';
+  const isHeldByGroups = GROUP_CODES.has(bottleneck?.code);
   if (queue === undefined || !isHeldByGroups) return '';
 
   const group = findMostHeldGroup(state, queue, replica.clusterMs());

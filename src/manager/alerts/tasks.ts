@@ -5,7 +5,7 @@
 import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { isSuitable } from '../../cluster/state/nodes/placement.js';
-import { isPaused } from '../../cluster/state/queues/paused.js';
+import { isQueuePaused } from '../../cluster/state/queues/shared-limits.js';
 import { firstWaiting } from '../../cluster/state/queues/start-order.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { inScope, type Scope } from '../../model/access/scope.js';
@@ -50,7 +50,7 @@ export function computeUnschedulableAlerts(query: AlertQuery): DetailedAlert[] {
 const listDueClasses = (state: ClusterState, scope: Scope): SchedulingClass[] =>
   [...state.queues.active]
     .filter(({ options, queue }) => isJob(options) && inScope(scope, queue))
-    .filter((each) => !isPaused(state.paused, each.queue) && firstWaiting(each) !== null);
+    .filter((each) => !isQueuePaused(state, each.queue) && firstWaiting(each) !== null);
 
 /** The classes that no node can run, largest first. Tasks that may not start yet need no node. */
 function listUnschedulable(

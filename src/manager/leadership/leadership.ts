@@ -14,6 +14,7 @@ import { unreachable } from '../../model/util/invariant.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import type { AssignmentUpdate, RegisterBody } from '../../protocol/schemas/workers.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
+import { createCauseContext } from '../../scheduler/explain/pending-reason.js';
 import type { ControllerName } from '../shared/config.js';
 import type { DiskLevel } from '../shared/disk-space.js';
 import { recallPrefetched } from './assignments/prefetch-recalls.js';
@@ -463,19 +464,18 @@ export class Leadership implements ControllerContext {
 
   /** The view of a queue without `bottleneck` and `recent`, which cost more. */
   countQueue(name: string, nowMs = this.time.nowMs()): QueueView {
-    return queueView(this.host.state, name, nowMs, (schedulingClass) =>
-      this.placement.scheduler.isFeasible(schedulingClass),
-    );
+    return queueView(createCauseContext(this.host.state, this.placement.scheduler, nowMs), name);
   }
 
   describeQueue(name: string): QueueView {
     const { state, lookup } = this.host;
     const nowMs = this.time.nowMs();
-    const view = this.countQueue(name, nowMs);
+    const context = createCauseContext(state, this.placement.scheduler, nowMs);
+    const view = queueView(context, name);
     const pausedBy = this.#pauseActors.find(state, lookup, name, nowMs);
     return {
       ...view,
-      bottleneck: findBottleneck(state, view, nowMs, pausedBy),
+      bottleneck: findBottleneck(context, view, pausedBy),
       ...this.host.recorder.describe(state, name, nowMs),
       times: this.host.recorder.queueTimes.summarize(name, nowMs),
     };

@@ -1,8 +1,5 @@
-import {
-  collectQueueNames,
-  countDemand,
-  listQueueNames,
-} from '../../cluster/queries/queues/queues.js';
+import { countDemands } from '../../cluster/queries/queues/demand.js';
+import { collectQueueNames, listQueueNames } from '../../cluster/queries/queues/queues.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import { MAX_QUEUES, QUEUE_SETTINGS } from '../../model/queue.js';
@@ -75,7 +72,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
   );
   gauge(
     'queue_demand_tasks',
-    'Tasks that would run now if there were enough workers, within the limits of their queue; on the leader only',
+    'Tasks that would run now if there were enough workers, within the limits of their queue and its share of a shared limit; on the leader only',
     ['queue'],
     () => readDemand(replica),
   );
@@ -125,8 +122,8 @@ function readDemand(replica: Replica): Sample[] {
     if (names.size < MAX_QUEUES) names.add(name);
   }
 
-  const nowMs = replica.clusterMs();
-  return Array.from(names, (queue): Sample => [{ queue }, countDemand(state, queue, nowMs)]);
+  const demands = countDemands(state, replica.clusterMs());
+  return Array.from(names, (queue): Sample => [{ queue }, demands.get(queue) ?? 0]);
 }
 
 /**

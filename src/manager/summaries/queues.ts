@@ -1,14 +1,14 @@
 import { collectQueueNames, queueView } from '../../cluster/queries/queues/queues.js';
 import type { QueueEntry } from '../../cluster/state/entries.js';
-import { isPaused } from '../../cluster/state/queues/paused.js';
+import { isQueuePaused } from '../../cluster/state/queues/shared-limits.js';
 import type { ClusterState, TaskCounts } from '../../cluster/state/state.js';
 import { EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
-import { isFailing, isFull } from '../../model/queue.js';
+import { isFailing, isFull, type RateLimit } from '../../model/queue.js';
 import { burstOf, isQuota } from '../../model/queues/rate-limit.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { QueueActivityView, QueueView } from '../../protocol/schemas/queues.js';
-import { scanNodes } from '../../scheduler/explain/pending-reason.js';
+import { createCauseContext } from '../../scheduler/explain/pending-reason.js';
 import { findBottleneck } from '../leadership/queues/bottleneck.js';
 import type { Replica } from '../replica/replica.js';
 
@@ -31,11 +31,11 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
   return { total, late, pending, delayed, retrying, listed };
 }
 
-function countPendingTasks({ queues, paused }: ClusterState, scope: Scope) {
+function countPendingTasks(state: ClusterState, scope: Scope) {
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
   const delayedByReason = { scheduled: 0, backoff: 0, suspended: 0 };
   const retrying = { total: 0, backoff: 0 };
-  for (const [name, queue] of queues.byName) {
+  for (const [name, queue] of state.queues.byName) {
     if (!inScope(scope, name)) continue;
     const { scheduled, backoff, suspended } = queue.counts;
     const delayed = scheduled + backoff + suspended;
@@ -44,7 +44,7 @@ function countPendingTasks({ queues, paused }: ClusterState, scope: Scope) {
     delayedByReason.scheduled += scheduled;
     delayedByReason.backoff += backoff;
     delayedByReason.suspended += suspended;
-    const pausedTasks = isPaused(paused, name) ? queue.due.size : queue.due.paused;
+    const pausedTasks = isQueuePaused(state, name) ? queue.due.size : queue.due.paused;
     pending.paused += pausedTasks;
     pending.backlog += queue.due.size - pausedTasks;
     pending.delayed += delayed;
@@ -104,8 +104,7 @@ function rankQueue(
   nowMs: ClusterTime,
 ): Rank {
   const queue = state.queues.byName.get(name);
-  const waitMs =
-    queue === undefined || isPaused(state.paused, name) ? 0 : longestWait(queue, nowMs);
+  const waitMs = queue === undefined || isQueuePaused(state, name) ? 0 : longestWait(queue, nowMs);
   if (waitMs >= LATE_MS) return [Tier.late, waitMs];
   if (failingSince !== undefined) return [Tier.down, queue?.retrying.size ?? 0];
   if (queue !== undefined && queue.halts.size > 0) return [Tier.halted, queue.halts.size];
@@ -115,8 +114,9 @@ function rankQueue(
   if (isFailing(recent)) return [Tier.failing, recent.failed];
 
   const due = queue?.due.size ?? 0;
-  // Unlike `isPaused` above, this ignores a pause of the whole cluster.
-  const pausedTasks = state.paused.has(name) ? due : (queue?.due.paused ?? 0);
+  // Unlike `isQueuePaused` above, this ignores a pause of the whole cluster.
+  const isPaused = state.paused.has(name) || state.paused.has(queue?.limiter?.name ?? name);
+  const pausedTasks = isPaused ? due : (queue?.due.paused ?? 0);
   if (pausedTasks > 0) return [Tier.paused, pausedTasks];
   const work = due + (queue?.active ?? 0) + recent.started;
   if (work > 0 || state.paused.has(name)) return [Tier.busy, work];
@@ -125,26 +125,31 @@ function rankQueue(
 }
 
 /**
- * How long the oldest due task has waited so far, or how long the rate limit will take to start all
+ * How long the oldest due task has waited so far, or how long a rate limit will take to start all
  * due tasks, whichever is longer.
  */
-function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: ClusterTime): number {
-  const waitedMs = Math.max(0, nowMs - (due.oldestAt ?? nowMs));
-  if (rateLimit === null) return waitedMs;
+function longestWait({ due, settings, limiter }: QueueEntry, nowMs: ClusterTime): number {
+  const drainMs = (rateLimit: RateLimit | null): number => {
+    if (rateLimit === null) return 0;
+    const startsAtOnce = isQuota(rateLimit) ? rateLimit.max : burstOf(rateLimit);
+    return ((due.size - due.paused - startsAtOnce) * rateLimit.per) / rateLimit.max;
+  };
 
-  const startsAtOnce = isQuota(rateLimit) ? rateLimit.max : burstOf(rateLimit);
-  const drainMs = ((due.size - due.paused - startsAtOnce) * rateLimit.per) / rateLimit.max;
-  return Math.max(waitedMs, drainMs);
+  const waitedMs = Math.max(0, nowMs - (due.oldestAt ?? nowMs));
+  return Math.max(
+    waitedMs,
+    drainMs(settings.rateLimit),
+    drainMs(limiter?.settings.rateLimit ?? null),
+  );
 }
 
 /** A follower has no scheduler, and does not look up who paused the queue. */
 function describeOnFollower(replica: Replica, name: string): QueueView {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
-  const view = queueView(state, name, nowMs, (schedulingClass) =>
-    scanNodes(state, schedulingClass),
-  );
-  const bottleneck = findBottleneck(state, view, nowMs, null);
+  const context = createCauseContext(state, null, nowMs);
+  const view = queueView(context, name);
+  const bottleneck = findBottleneck(context, view, null);
   const times = recorder.queueTimes.summarize(name, nowMs);
   return { ...view, bottleneck, ...recorder.describe(state, name, nowMs), times };
 }

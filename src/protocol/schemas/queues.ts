@@ -54,6 +54,9 @@ const BottleneckSchema = Type.Object(
       'groupPaused',
       'ordered',
       'perGroup',
+      'groupLimits',
+      'groupPostponed',
+      'handlerConcurrency',
       'capacity',
       'nodeSlowed',
       'noSuchNode',
@@ -61,6 +64,12 @@ const BottleneckSchema = Type.Object(
     detail: Type.String({
       description: 'A readable description, such as "rate limit: 2 a second"',
     }),
+    limitedBy: Type.Optional(
+      Type.String({
+        description:
+          'The queue whose pause, postponement or limit this is, if it is the queue in `settings.limitedBy`',
+      }),
+    ),
     starvedBy: Type.Optional(StarvedBySchema),
     quotaSpentUntil: Type.Optional(
       Type.Number({
@@ -122,10 +131,13 @@ export type QueueActivityView = Static<typeof QueueActivitySchema>;
 export const QueueViewSchema = Type.Object({
   name: Type.String(),
   settings: Type.Unsafe<QueueSettings>(QUEUE_PATCH.viewSchema),
-  paused: Type.Boolean({ description: 'Whether this queue or the whole cluster is paused' }),
+  paused: Type.Boolean({
+    description: 'Whether this queue, the queue in its `limitedBy` or the whole cluster is paused',
+  }),
   postponedUntil: Nullable(
     Type.Number({
-      description: 'If a handler has postponed the queue, no task will start until this time',
+      description:
+        'If a handler has postponed this queue or the queue in its `limitedBy`, no task will start until this time',
     }),
   ),
   counts: ClusterViewSchema.properties.tasks,
@@ -184,6 +196,12 @@ export const QueueViewSchema = Type.Object({
   pausedGroups: Type.Optional(
     Type.Array(Type.String(), {
       description: 'The names of all paused groups, sorted. Missing if there are none',
+    }),
+  ),
+  sharers: Type.Optional(
+    Type.Array(Type.String(), {
+      description:
+        'The queues in your scope that name this queue in `limitedBy`, sorted. Only the response for getting a single queue has this field, and it is missing if there are none',
     }),
   ),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
@@ -250,13 +268,14 @@ export const GroupViewSchema = Type.Object({
             'postponed',
             'ordered',
             'halted',
+            'handlerConcurrency',
             'noSuchNode',
             'queue',
             'turn',
           ],
           {
             description:
-              '`queue` means that the whole queue is paused or at a limit. `turn` means that the group is only waiting for a free slot. All other codes are about this group alone',
+              '`queue` means that the whole queue is paused or at a limit, which may be a shared limit. `handlerConcurrency` is the limit of a handler on each worker. `turn` means that the group is only waiting for a free slot. All other codes are about this group alone',
           },
         ),
         detail: Type.String({

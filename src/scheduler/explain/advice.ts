@@ -4,15 +4,12 @@
  * so. Otherwise the advice names the nodes that have only one kind of obstacle (verdicts.ts).
  */
 
+import type { WaitCause } from '../../cluster/queries/queues/wait-causes.js';
 import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
 import type { Requirements } from '../../cluster/state/entries.js';
 import { isInPausedGroup } from '../../cluster/state/queues/groups.js';
 import { toClusterPause } from '../../cluster/state/queues/paused.js';
-import {
-  findSpentQuota,
-  findStartBlocker,
-  type StartBlocker,
-} from '../../cluster/state/queues/start-blockers.js';
+import { findSpentQuota } from '../../cluster/state/queues/start-blockers.js';
 import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
@@ -26,6 +23,7 @@ import type { Explanation } from '../../protocol/schemas/tasks.js';
 import { formatResume } from '../../protocol/text/queues.js';
 import type { ExplainContext } from './context.js';
 import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.js';
+import { formatStartHolder } from './start-holder.js';
 import {
   fitsNow,
   has,
@@ -39,6 +37,9 @@ import { formatList, formatSecrets } from './wording.js';
 
 const MAX_PRIORITY = 1000;
 
+const NOTHING_NEEDED =
+  'Nothing is needed: a node is free, and the task will start there unless other tasks are ahead of it.';
+
 const INSUFFICIENT: readonly ReasonCode[] = [
   'cpuInsufficient',
   'memoryInsufficient',
@@ -49,18 +50,20 @@ const INSUFFICIENT: readonly ReasonCode[] = [
 export function advise(
   state: ClusterState,
   task: TaskEntry,
+  cause: WaitCause,
   verdicts: readonly Verdict[],
   context: ExplainContext,
 ): string[] {
-  const blocker = findStartBlocker(state, task, context.nowMs);
-  const help = adviseOnWaits(state, task, blocker, context);
+  // The last start that the limits allow may be set aside for a task with a reservation.
+  const holder = formatStartHolder(task, context);
+  const help = holder === null ? adviseOnWaits(state, task, cause, context) : [];
 
   const onGeneralLack = adviseOnGeneralLack(state, task, verdicts);
   if (onGeneralLack !== null) return [...help, onGeneralLack];
 
   if (verdicts.some(fitsNow)) {
-    if (blocker === null) help.push(adviseWithFreeNode(task, context));
-    return help;
+    if (holder !== null) return [`Wait until ${holder} has got its reserved node, or cancel it.`];
+    return help.length > 0 ? help : [NOTHING_NEEDED];
   }
 
   help.push(
@@ -105,7 +108,7 @@ export function adviseOnPriority(
 function adviseOnWaits(
   { paused }: ClusterState,
   task: TaskEntry,
-  blocker: StartBlocker | null,
+  cause: WaitCause,
   { time, nowMs }: ExplainContext,
 ): string[] {
   const help: string[] = [];
@@ -113,17 +116,22 @@ function adviseOnWaits(
 
   const queue = schedulingQueueOf(task);
   if (paused.has(toClusterPause(queue))) help.push('Let tasks start again: quorate resume.');
-  if (paused.has(queue))
-    help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
+  for (const name of [queue, task.schedulingClass.queueEntry.settings.limitedBy]) {
+    if (name !== null && paused.has(name))
+      help.push(`Let tasks of ${name} start again: quorate queues resume ${name}.`);
+  }
   if (isInPausedGroup(task))
     help.push(`Let the tasks of its group start again: ${formatResume(queue, task.own.group)}`);
 
-  if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
-  else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')
-    help.push(`Wait, or end the postponement now: quorate queues resume ${queue}.`);
-  else if (blocker?.limit)
-    help.push(`Wait, or change ${blocker.limit} with quorate queues set ${queue}.`);
-  if (blocker?.reason === 'limit' && findSpentQuota(task, nowMs) !== null)
+  const owner = cause.queue?.name ?? queue;
+  if (cause.ahead) help.push(`Wait for task ${cause.ahead}, or cancel it.`);
+  else if (cause.limit === 'postponed' || cause.limit === 'groupPostponed')
+    help.push(`Wait, or end the postponement now: quorate queues resume ${owner}.`);
+  else if (cause.limit === 'handlerConcurrency')
+    help.push("Raise the handler's concurrency in the code of its workers, or start more workers.");
+  else if (cause.limit)
+    help.push(`Wait, or change ${cause.limit} with quorate queues set ${owner}.`);
+  if (cause.reason === 'limit' && findSpentQuota(task, nowMs) !== null)
     help.push(SPENT_QUOTA_ADVICE);
   return help;
 }
@@ -164,14 +172,6 @@ function adviseOnGeneralLack(
   if (verdicts.every(has('devicesInsufficient')))
     return `Start a worker that offers ${formatDevices(task.options.devices)} (quorate worker --device KIND=ID,ID...), or request fewer resources.`;
   return null;
-}
-
-function adviseWithFreeNode(task: Task, { scheduler, nowMs }: ExplainContext): string {
-  // The last start that the queue's limits allow may be set aside for a task with a reservation.
-  const holder = scheduler?.findHolderOfStart(task, nowMs);
-  if (holder !== undefined)
-    return `Wait until task ${holder.id} has got its reserved node, or cancel it.`;
-  return 'Nothing is needed: a node is free, and the task will start there unless other tasks are ahead of it.';
 }
 
 /** Advises on the nodes that suit the task, but are busy, draining, lost or the like. */

@@ -8,6 +8,7 @@
  *   pending-summary.ts and advice.ts draw their conclusions.
  */
 
+import { findWaitCause, type WaitCause } from '../../cluster/queries/queues/wait-causes.js';
 import { canEverFit } from '../../cluster/state/nodes/placement.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
 import { queueOf } from '../../model/queue.js';
@@ -29,7 +30,7 @@ import {
   explainSuspension,
 } from './explain-steps.js';
 import { formatHolder } from './filters.js';
-import { findPendingReason } from './pending-reason.js';
+import { createCauseContext, scanNodes } from './pending-reason.js';
 import { summarizePending } from './pending-summary.js';
 import { summarizeState } from './state-summary.js';
 import { judgeNodes, MAX_LISTED_NODES } from './verdicts.js';
@@ -58,10 +59,12 @@ export function explain(
 function explainState(state: ClusterState, task: Task, context: ExplainContext): Explanation {
   const { nowMs } = context;
   const { id } = task;
+  const pending = state.tasks.get(id);
   return {
     id,
     state: task.status.state,
-    pendingReason: findPendingReason(state, id, nowMs, null),
+    pendingReason:
+      pending?.status.state === 'pending' ? findCause(state, pending, context).reason : null,
     summary: summarizeState(task, nowMs),
     unblock: [],
     facts: [
@@ -79,6 +82,13 @@ function explainState(state: ClusterState, task: Task, context: ExplainContext):
   };
 }
 
+/** The cause must match the verdicts, so it does not use the nodes of the scheduler's last pass. */
+function findCause(state: ClusterState, task: TaskEntry, context: ExplainContext): WaitCause {
+  const { nodes, nowMs } = createCauseContext(state, context.scheduler, context.nowMs);
+  const isFeasible = () => scanNodes(state, task.schedulingClass);
+  return findWaitCause({ state, nodes: { ...nodes, isFeasible }, nowMs }, task);
+}
+
 function explainScheduling(
   state: ClusterState,
   task: TaskEntry,
@@ -88,6 +98,7 @@ function explainScheduling(
   const reservations = findReservations(task, context);
   const ownReservation = reservations.find(({ taskId }) => taskId === task.id);
   const verdicts = judgeNodes(state, task, context);
+  const cause = findCause(state, task, context);
   const standing: Explanation = {
     ...basics,
     ...findCompetitionIfDue(state, task, context),
@@ -97,12 +108,12 @@ function explainScheduling(
 
   return {
     ...standing,
-    summary: summarizePending(state, task, verdicts, context),
+    summary: summarizePending(state, task, cause, verdicts, context),
     unblock: [
-      ...advise(state, task, verdicts, context),
+      ...advise(state, task, cause, verdicts, context),
       ...adviseOnPriority(task, standing, verdicts),
     ],
-    facts: [...basics.facts, ...describeStanding(task, standing)],
+    facts: [...basics.facts, ...describeSharing(task), ...describeStanding(task, standing)],
     nodes: verdicts
       .slice(0, MAX_LISTED_NODES)
       .map(({ node, reasons }) => ({ nodeId: node.id, fits: reasons.length === 0, reasons })),
@@ -167,6 +178,11 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
       `The task will start when the tasks that are being stopped on node ${own.node.id} have ended.`,
     );
   return facts;
+}
+
+function describeSharing({ schedulingClass }: TaskEntry): string[] {
+  const { limiter } = schedulingClass.queueEntry;
+  return limiter === null ? [] : [`Its queue shares the limits of queue ${limiter.name}.`];
 }
 
 /** Says where the task stands in its queue, and which other work wants the same nodes. */

@@ -1,12 +1,12 @@
-import { getNodeReason } from '../../cluster/queries/nodes/avoidance.js';
+import { type CauseContext, findWaitCause } from '../../cluster/queries/queues/wait-causes.js';
 import { canEverRun } from '../../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../../cluster/state/entries.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
 import type { PendingReason } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Scheduler } from '../scheduler.js';
+import { getSurvey } from './node-survey.js';
 
 /** Why the task has not started, or null unless it is pending. Only a leader has a scheduler. */
 export function findPendingReason(
@@ -17,13 +17,21 @@ export function findPendingReason(
 ): PendingReason | null {
   const task = state.tasks.get(id);
   if (task?.status.state !== 'pending') return null;
+  return findWaitCause(createCauseContext(state, scheduler, nowMs), task).reason;
+}
 
-  const { schedulingClass } = task;
-  const blocker = findStartBlocker(state, task, nowMs);
-  if (blocker !== null) return blocker.reason;
-
-  const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);
-  return isFeasible ? getNodeReason(state, schedulingClass) : 'noSuchNode';
+/** Valid until the state changes. Only a leader has a scheduler. */
+export function createCauseContext(
+  state: ClusterState,
+  scheduler: Scheduler | null,
+  nowMs: ClusterTime,
+): CauseContext {
+  const nodes: CauseContext['nodes'] = {
+    isFeasible: (each) => scheduler?.isFeasible(each) ?? scanNodes(state, each),
+    limitsHandler: (each) => getSurvey(state, scheduler, nowMs).limitsHandler(each),
+    findRoom: (each) => getSurvey(state, scheduler, nowMs).findRoom(each),
+  };
+  return { state, nodes, nowMs };
 }
 
 /**

@@ -4,21 +4,18 @@
  * holds it back. 2 nodes of 3 could run it now."
  */
 
+import type { WaitCause } from '../../cluster/queries/queues/wait-causes.js';
 import { toClusterPause } from '../../cluster/state/queues/paused.js';
-import {
-  findSpentQuota,
-  findStartBlocker,
-  type SpentQuota,
-  type StartBlocker,
-} from '../../cluster/state/queues/start-blockers.js';
+import { findSpentQuota, type SpentQuota } from '../../cluster/state/queues/start-blockers.js';
 import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
 import { nextDeadline } from '../../cluster/state/tasks/deadlines.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import type { Task } from '../../model/task.js';
+import { handlerOf, type Task } from '../../model/task.js';
 import { getShownLimit } from '../../model/tasks/attempts.js';
 import type { ExplainContext } from './context.js';
 import { formatDevices } from './filters.js';
+import { formatStartHolder } from './start-holder.js';
 import {
   fitsNow,
   has,
@@ -34,13 +31,14 @@ import { countOf, formatReason, formatSecrets } from './wording.js';
 export function summarizePending(
   state: ClusterState,
   task: TaskEntry,
+  cause: WaitCause,
   verdicts: readonly Verdict[],
   context: ExplainContext,
 ): string {
   const sentences = [
     `Pending${formatAttempts(task)}.`,
     ...describeWaits(state, task, context),
-    ...describeLimits(state, task, context),
+    ...describeLimits(task, cause, context),
     ...describeDeadline(task, context),
   ];
 
@@ -88,6 +86,13 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
     sentences.push(`${subject} is paused since ${time(pausedAt)}, so the task cannot start.`);
   }
 
+  const { limiter } = task.schedulingClass.queueEntry;
+  const limiterPausedAt = limiter === null ? undefined : state.paused.get(limiter.name);
+  if (limiterPausedAt !== undefined)
+    sentences.push(
+      `Queue ${limiter?.name}, whose limits its queue shares, is paused since ${time(limiterPausedAt)}, so the task cannot start.`,
+    );
+
   const groupPausedAt = task.lane?.group.pausedAt ?? null;
   if (groupPausedAt !== null)
     sentences.push(
@@ -103,21 +108,14 @@ function describeDelay(task: Task): string {
   return task.own.runAt === due ? 'its runAt' : 'its delay';
 }
 
-function describeLimits(
-  state: ClusterState,
-  task: TaskEntry,
-  { time, nowMs, scheduler }: ExplainContext,
-): string[] {
-  const blocker = findStartBlocker(state, task, nowMs);
-  if (blocker === null) {
-    // No limit is reached, but the last start may be set aside for a task that has reserved a node.
-    const holder = scheduler?.findHolderOfStart(task, nowMs);
-    if (holder === undefined) return [];
-    return [`The next start that the limits allow is kept for task ${holder.id}.`];
-  }
-  if (blocker.reason !== 'limit') return [];
+function describeLimits(task: TaskEntry, cause: WaitCause, context: ExplainContext): string[] {
+  const { time, nowMs } = context;
+  // No limit is reached, but the last start may be set aside for a task that has reserved a node.
+  const holder = formatStartHolder(task, context);
+  if (holder !== null) return [`The next start that the limits allow is kept for ${holder}.`];
+  if (cause.reason !== 'limit') return [];
 
-  const sentences = [describeLimit(task, blocker, time)];
+  const sentences = [describeLimit(task, cause, time)];
   const quota = findSpentQuota(task, nowMs);
   if (quota !== null)
     sentences.push(
@@ -132,12 +130,17 @@ function nameQuotaOwner({ schedulingClass }: TaskEntry, { queue }: SpentQuota): 
 }
 
 function describeLimit(
-  task: Task,
-  { limit, until, ahead }: StartBlocker,
+  task: TaskEntry,
+  { limit, queue, until, ahead }: WaitCause,
   time: ExplainContext['time'],
 ): string {
   const end = until === null ? '' : ` until ${time(until)}`;
-  if (limit === 'postponed') return `A handler has postponed its queue${end}.`;
+  const isShared = queue !== null && queue !== task.schedulingClass.queueEntry;
+  if (limit === 'postponed')
+    return `A handler has postponed ${isShared ? `queue ${queue.name}` : 'its queue'}${end}.`;
+  if (isShared) return `The shared limit ${limit} of queue ${queue.name} holds it back${end}.`;
+  if (limit === 'handlerConcurrency')
+    return `The concurrency of the handler ${handlerOf(task.run)} on each worker holds it back.`;
   if (limit === 'groupPostponed')
     return `A handler has postponed its group ${task.own.group}${end}.`;
   if (limit === 'halted')
@@ -200,6 +203,10 @@ function describeBestNodes(
     return `Node ${slowed.node.id} has room, but fails most such tasks, so this task keeps its last attempt for another node.`;
   if (slowed !== undefined)
     return `Node ${slowed.node.id} has room, but is slowed because such tasks have failed there.`;
+
+  const atLimit = verdicts.find(hasOnly('handlerBusy'));
+  if (atLimit !== undefined)
+    return `Node ${atLimit.node.id} has room, but the handler has reached its concurrency there.`;
 
   const busy = verdicts.filter(isOnlyBusy).length;
   if (busy > 0)

@@ -58,6 +58,7 @@ import { Heap, setHeapIndex } from '../../cluster/state/util/heap.js';
 import type { TaskId } from '../../model/ids.js';
 import {
   getGroupLimits,
+  hasGroupLimits,
   QUEUE_SETTINGS,
   type QueueSettings,
   schedulingQueueOf,
@@ -153,9 +154,8 @@ interface Rivals {
  */
 const MAX_EARLY_GROUPS = 64;
 
-const hasLimits = ({ concurrency, rateLimit, perGroup, groupLimits }: QueueSettings): boolean =>
-  (concurrency ?? rateLimit ?? perGroup.concurrency ?? perGroup.rateLimit) !== null ||
-  Object.keys(groupLimits).length > 0;
+const hasLimits = (settings: QueueSettings): boolean =>
+  (settings.concurrency ?? settings.rateLimit) !== null || hasGroupLimits(settings);
 
 const streamFirst = (a: Stream, b: Stream): boolean => urgentFirst(a.task, b.task);
 const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane, b.lane);

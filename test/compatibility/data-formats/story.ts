@@ -647,6 +647,13 @@ export async function playStory(
     { ...updated, merge: false, keepsUpdates: true, settings: { weight: 3 } },
   );
 
+  await propose({
+    type: 'upsertQueue',
+    name: 'sharer',
+    merge: false,
+    settings: { limitedBy: 'limited' },
+  });
+
   // The counters of a quota, a task with explicit lost attempts, and the recovery of a node.
   const quota = { rateLimit: { max: 1_000_000, per: 86_400_000, burst: null } };
   await propose({

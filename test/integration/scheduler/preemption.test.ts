@@ -2,12 +2,14 @@
  * Urgent work gets room by stopping preemptible jobs, which lose as little as possible. The tests
  * write `+a` for the start of task `a`, and `-a` for its stop. `u`, `v` and `w` are urgent tasks.
  */
+
 import assert from 'node:assert/strict';
 import { canPlace } from '../../../src/cluster/state/nodes/placement.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
+import { must } from '../../../src/model/util/invariant.js';
 import { chooseVictims, sumLoss } from '../../../src/scheduler/capacity/preemption-victims.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
@@ -343,3 +345,29 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
 
   t.ok(stats.preemptions > 40, `${stats.preemptions} preemptions`);
 });
+
+t.test(
+  'the last start under a shared limit is kept for the task that has stopped a job',
+  async (t) => {
+    const cluster = new BusyCluster({ n: { a: slots(2) } });
+    const sharer = { limitedBy: 'ses' };
+    cluster.apply(
+      setQueue('ses', { concurrency: 1 }),
+      setQueue('x', sharer),
+      setQueue('y', sharer),
+    );
+    t.same(cluster.after(submit('u', { queue: 'x', ...slots(2) })), ['-a']);
+
+    cluster.register('small', { capacity: { slots: 1 } });
+    t.same(cluster.after(submit('rival', { queue: 'y' })), []);
+    const rival = must(cluster.state.tasks.get(taskId('rival')), 'it waits');
+    const { scheduler } = cluster;
+    const { summary } = explain(cluster.state, rival, {
+      scheduler,
+      canSee: (name) => name === 'y',
+    });
+    t.match(summary, /is kept for a task of another queue/);
+
+    t.same(cluster.end('a'), ['+u']);
+  },
+);

@@ -1,5 +1,5 @@
-import { getNodeReason } from '../../../src/cluster/queries/nodes/avoidance.js';
 import { queueView } from '../../../src/cluster/queries/queues/queues.js';
+import { findWaitCause } from '../../../src/cluster/queries/queues/wait-causes.js';
 import type { GroupEntry, QueueEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
 import { findGroupLimit } from '../../../src/cluster/state/queues/groups.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
@@ -19,6 +19,7 @@ import { groupSeqOf, type Task } from '../../../src/model/task.js';
 import { awaitsRetry } from '../../../src/model/tasks/attempts.js';
 import { invariant } from '../../../src/model/util/invariant.js';
 import { addToSum } from '../../../src/model/util/multimap.js';
+import { createCauseContext } from '../../../src/scheduler/explain/pending-reason.js';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
 export function checkNamedQueues(state: ClusterState): void {
@@ -168,13 +169,22 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
   // Thousands of timers that end together take several batches.
   if (queues.hasDueBacklog || (queues.throttledGroups.first?.wakeAt ?? nowMs + 1) <= nowMs) return;
 
-  const counted = { ...queueView(state, name, nowMs, () => true).pendingReasons };
-  for (const task of tasks as readonly TaskEntry[])
-    if (task.status.state === 'pending')
-      // As in a task's `pendingReason`, its class decides why no node takes it.
-      counted[
-        findStartBlocker(state, task, nowMs)?.reason ?? getNodeReason(state, task.schedulingClass)
-      ]--;
+  const context = createCauseContext(state, null, nowMs);
+  const counted = { ...queueView(context, name).pendingReasons };
+  for (const task of tasks as readonly TaskEntry[]) {
+    if (task.status.state !== 'pending') continue;
+    const { reason } = findWaitCause(context, task);
+    counted[reason]--;
+
+    // A closed limit is the reason, except that a shared limit must not hide a lack of workers.
+    const blocker = findStartBlocker(state, task, nowMs);
+    const lacksWorkers = reason === 'noSuchNode' && blocker?.queue?.sharing != null;
+    invariant(
+      lacksWorkers || reason === (blocker?.reason ?? reason),
+      'a blocker is the reason',
+      task.id,
+    );
+  }
   for (const [reason, excess] of Object.entries(counted))
     invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }

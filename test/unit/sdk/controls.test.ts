@@ -186,7 +186,9 @@ t.test('a postponed group waits alone and in order, until its time or a resume',
   t.match(await client.queues.get('call'), {
     // a1, a2 and b2 wait for their groups, and x1 for its own delay.
     pendingReasons: { limit: 3, backoff: 1 },
-    bottleneck: { detail: 'some groups are postponed, or have reached their own limits' },
+    bottleneck: {
+      detail: /^group "a" is postponed by a handler for another 59 s \(one of several/,
+    },
   });
 
   await cluster.advance('119s');

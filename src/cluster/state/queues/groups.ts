@@ -31,6 +31,7 @@ import {
   getGroupLimits,
   type Halt,
   type RateBucket,
+  type StartLimits,
 } from '../../../model/queue.js';
 import { rateOpensAt, rateRecoversAt } from '../../../model/queues/rate-limit.js';
 import { groupSeqOf, placeOf, type Task } from '../../../model/task.js';
@@ -269,18 +270,22 @@ export const isInPausedGroup = ({ lane }: TaskEntry): boolean =>
 /** The pause, hold or setting that keeps the group from starting a task now, or null. */
 export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
   const { queue, name, active, bucket } = group;
-  const { ordered, perGroup } = queue.settings;
+  const { ordered } = queue.settings;
   const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
   if (group.pausedAt !== null) return 'groupPaused';
   if (findHalt(group, group.first) !== null) return 'halted';
   if (group.heldUntil > nowMs) return 'groupPostponed';
   if (ordered && active > 0) return 'ordered';
-  // A limit that differs from the queue's `perGroup` comes from this group's entry in
-  // `groupLimits`.
-  if (concurrency !== null && active >= concurrency)
-    return concurrency === perGroup.concurrency ? 'perGroup.concurrency' : 'groupLimits';
-  if (rateOpensAt(bucket, rateLimit) <= nowMs) return null;
-  return rateLimit === perGroup.rateLimit ? 'perGroup.rateLimit' : 'groupLimits';
+  if (concurrency !== null && active >= concurrency) return nameGroupLimit(group, 'concurrency');
+  return rateOpensAt(bucket, rateLimit) > nowMs ? nameGroupLimit(group, 'rateLimit') : null;
+}
+
+/** The setting from which the group has this limit. */
+export function nameGroupLimit({ queue, name }: GroupEntry, limit: keyof StartLimits) {
+  const { groupLimits } = queue.settings;
+  const isOwn = Object.hasOwn(groupLimits, name) && groupLimits[name]?.[limit] != null;
+  if (isOwn) return 'groupLimits';
+  return limit === 'concurrency' ? 'perGroup.concurrency' : 'perGroup.rateLimit';
 }
 
 /** Whether a group with this limit starts nothing, even when its running tasks end. */

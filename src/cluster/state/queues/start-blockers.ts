@@ -67,15 +67,19 @@ export function findStartBlocker(
 
   if (isInPausedGroup(task)) return blockedBy('paused');
   const queue = task.schedulingClass.queueEntry;
-  const queueBlocker = findQueueBlocker(state, queue, nowMs);
-  // Only a task in a group has a lane, and the remaining checks are about that group.
-  if (queueBlocker !== null || task.lane === null) return queueBlocker;
+  return findQueueBlocker(state, queue, nowMs) ?? findGroupBlocker(task, nowMs);
+}
+
+/** The order or limit of its group that holds back a due task, or null. */
+export function findGroupBlocker(task: TaskEntry, nowMs: ClusterTime): StartBlocker | null {
+  // Only a task in a group has a lane.
+  if (task.lane === null) return null;
 
   const { group } = task.lane;
   const halt = findHalt(group, task);
   if (halt !== null) return blockedByTask(halt.taskId, 'limit', 'halted');
   const oldest = (group.first as Task).id;
-  if (queue.settings.ordered && oldest !== task.id)
+  if (group.queue.settings.ordered && oldest !== task.id)
     return blockedByTask(oldest, 'limit', 'ordered');
 
   const limit = findGroupLimit(group, nowMs);

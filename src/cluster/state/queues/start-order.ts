@@ -10,7 +10,7 @@
 import { placeOf, type Task } from '../../../model/task.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Queues, SchedulingClass, TaskEntry } from '../entries.js';
-import { isPaused } from './paused.js';
+import { isQueuePaused } from './shared-limits.js';
 import { olderFirst } from './waiting-tasks.js';
 
 /** Due tasks without a group, by priority and age. The state must not change. */
@@ -37,12 +37,12 @@ export function* ungroupedTasks({
 
 /** When the longest wait of an unpaused task began, or null. */
 export function longestWaitSinceMs(
-  { byName }: Queues,
+  queues: Queues,
   paused: ReadonlyMap<string, number>,
 ): ClusterTime | null {
   let since = Number.POSITIVE_INFINITY;
-  for (const { name, due } of byName.values()) {
-    if (!isPaused(paused, name)) since = Math.min(since, due.oldestAt ?? since);
+  for (const { name, due } of queues.byName.values()) {
+    if (!isQueuePaused({ paused, queues }, name)) since = Math.min(since, due.oldestAt ?? since);
   }
   return since === Number.POSITIVE_INFINITY ? null : since;
 }

@@ -12,7 +12,8 @@ interface Props {
 export function QueueActions({ queue, onChange, onEdit }: Props & { readonly queue: QueueView }) {
   const { name, paused, postponedUntil, bottleneck } = queue;
   const action = useAction(onChange);
-  const isHeld = paused || postponedUntil !== null;
+  // Resuming this queue would not end the pause or postponement of the queue whose limit it shares.
+  const isHeld = (paused || postponedUntil !== null) && bottleneck?.limitedBy === undefined;
   const verb = isHeld ? 'Resume' : 'Pause';
 
   return (

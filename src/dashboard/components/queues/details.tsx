@@ -26,6 +26,11 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   ordered: 'A slow or delayed task holds up the later tasks in the same group.',
   perGroup:
     'More workers would not help. The list of groups below shows who is held back, and by which tasks. If those tasks hang, cancel them or give them a timeout. If they are healthy, a higher limit for each group would help.',
+  groupLimits:
+    'More workers would not help. To start more of its tasks, raise the limits of that group in the list of groups below.',
+  groupPostponed: 'To end the postponement early, resume the queue.',
+  handlerConcurrency:
+    'Larger workers would not help. Raise the concurrency of the handler in its code, or start more workers.',
   capacity:
     'More workers would help. A higher weight gives this queue more of the slots that become free. If long tasks of another queue hold the slots, limit that queue instead.',
   nodeSlowed: 'Open the page of the slowed node to see its errors.',
@@ -70,12 +75,13 @@ export function Cause({ queue, seesNodes }: QueueProps) {
 
 function BottleneckAdvice({
   queue: { name, backlog, oldestDueAgeMs, settings },
-  bottleneck: { code, detail, quotaSpentUntil, starvedBy },
+  bottleneck: { code, detail, limitedBy, quotaSpentUntil, starvedBy },
   seesNodes,
 }: QueueProps & { readonly bottleneck: Bottleneck }) {
   const isQuotaSpent = quotaSpentUntil !== undefined;
   const mayGroupQuotaBeSpent = code === 'perGroup' && isQuota(settings.perGroup.rateLimit);
-  const rate = code === 'rateLimit' && !isQuotaSpent ? settings.rateLimit : null;
+  const isOwnRate = code === 'rateLimit' && limitedBy === undefined;
+  const rate = isOwnRate && !isQuotaSpent ? settings.rateLimit : null;
   // The limit allows `max` starts in `per` milliseconds.
   const lastStartsInMs = rate === null ? null : (backlog * rate.per) / rate.max;
 
@@ -95,6 +101,12 @@ function BottleneckAdvice({
       {lastStartsInMs !== null &&
         `At this rate the last of them starts in about ${duration(lastStartsInMs)}. `}
       {starvedBy === undefined ? REMEDIES[code] : <Starvation starvedBy={starvedBy} />}{' '}
+      {limitedBy !== undefined && (
+        <>
+          You can do that on{' '}
+          <a href={linkTo(['queues', limitedBy])}>the page of queue {limitedBy}</a>.{' '}
+        </>
+      )}
       {isQuotaSpent &&
         `The quota is spent until ${formatDateTime(quotaSpentUntil)}. ${SPENT_QUOTA_ADVICE} `}
       {mayGroupQuotaBeSpent &&
@@ -113,17 +125,25 @@ const Starvation = ({ starvedBy }: { readonly starvedBy: StarvedBy }) => (
   </>
 );
 
+/** The queues that name this queue in `limitedBy`. Nothing if there are none. */
+export const Sharers = ({ queue: { sharers } }: { readonly queue: QueueView }) =>
+  sharers === undefined ? null : (
+    <Section title="Queues that share this limit">
+      <p>The concurrency, rate limit, pause and postponement of this queue also apply to:</p>
+      <ul>
+        {sharers.map((name) => (
+          <li key={name}>
+            <a href={linkTo(['queues', name])}>{name}</a>
+          </li>
+        ))}
+      </ul>
+    </Section>
+  );
+
 const LATER_STATES = ['assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
 
 export function TaskCounts({ queue }: { readonly queue: QueueView }) {
-  const { name, counts, bottleneck } = queue;
-  const { limit, capacity } = queue.pendingReasons;
-  // At the moment when the rate limit allows a start, the manager reports all tasks as waiting for
-  // capacity. Count them as held by the limit, which is the real cause.
-  const pendingReasons =
-    bottleneck?.code === 'rateLimit'
-      ? { ...queue.pendingReasons, limit: limit + capacity, capacity: 0 }
-      : queue.pendingReasons;
+  const { name, counts, pendingReasons } = queue;
 
   const row = (label: string, tasks: number, state: string, pendingReason?: PendingReason) => (
     <tr key={label} class={pendingReason && 'part'}>
@@ -164,6 +184,7 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
   const {
     concurrency,
     rateLimit,
+    limitedBy,
     perGroup,
     ordered,
     maxPending,
@@ -183,6 +204,9 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
   const rows = {
     Concurrency: formatLimit(concurrency),
     Rate: formatRate(rateLimit),
+    ...(limitedBy !== null && {
+      'Limited by': <a href={linkTo(['queues', limitedBy])}>{limitedBy}</a>,
+    }),
     'Concurrency of a group': ordered
       ? 'one at a time, in order'
       : formatLimit(perGroup.concurrency),

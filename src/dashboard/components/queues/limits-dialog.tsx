@@ -76,6 +76,10 @@ export function LimitsDialog({
         {group === undefined ? (
           <>
             {renderLimits('The whole queue', '')}
+            <fieldset>
+              <legend>The limits of another queue</legend>
+              {input('limitedBy', 'Limited by', 'no queue')}
+            </fieldset>
             {renderLimits('Each group', 'perGroup.')}
             <fieldset>
               <legend>Submits and fairness</legend>
@@ -115,6 +119,7 @@ function toFields(settings: QueueView['settings']): Fields {
   return {
     ...formatLimits('', settings),
     ...formatLimits('perGroup.', settings.perGroup),
+    limitedBy: settings.limitedBy ?? '',
     maxPending: String(settings.maxPending ?? ''),
     weight: String(settings.weight),
   };
@@ -138,6 +143,8 @@ function parseLimits(fields: Fields, prefix: string) {
 const toOptions = (fields: Fields): Record<string, unknown> => ({
   ...parseLimits(fields, ''),
   perGroup: parseLimits(fields, 'perGroup.'),
+  // The name of a queue stays text, even if it consists of digits.
+  limitedBy: fields['limitedBy']?.trim() || null,
   maxPending: parseField(fields, 'maxPending'),
   weight: parseField(fields, 'weight'),
 });

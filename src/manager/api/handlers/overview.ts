@@ -3,7 +3,7 @@
 import { countPrefetched } from '../../../cluster/queries/tasks/prefetch.js';
 import { isDegraded } from '../../../cluster/state/nodes/failure-rates.js';
 import { countDevices } from '../../../cluster/state/nodes/placement.js';
-import { isPaused } from '../../../cluster/state/queues/paused.js';
+import { isQueuePaused } from '../../../cluster/state/queues/shared-limits.js';
 import { getQueueSettings } from '../../../cluster/state/queues/table.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { isWithin, scopeOf } from '../../../model/access/scope.js';
@@ -77,7 +77,7 @@ export function overviewHandlers(options: HandlersOptions) {
 const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): boolean =>
   overview.queues.listed.some(
     (queue) =>
-      queue.paused !== isPaused(paused, queue.name) ||
+      queue.paused !== isQueuePaused({ paused, queues }, queue.name) ||
       (queue.pausedGroups?.length ?? 0) !==
         (queues.byName.get(queue.name)?.pausedGroups.size ?? 0) ||
       queue.settings !== getQueueSettings(queues, queue.name),

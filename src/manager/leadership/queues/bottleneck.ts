@@ -1,27 +1,39 @@
-import type { QueueEntry } from '../../../cluster/state/entries.js';
+/* Sums up in one line what holds a queue back (cluster/queries/queues/wait-causes.ts). */
+
+import { findGroupAllowance } from '../../../cluster/queries/queues/allowance.js';
+import {
+  type BacklogPart,
+  type CauseContext,
+  divideBacklog,
+} from '../../../cluster/queries/queues/wait-causes.js';
+import type { GroupEntry, QueueEntry } from '../../../cluster/state/entries.js';
+import { findGroupLimit, nameGroupLimit } from '../../../cluster/state/queues/groups.js';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
-import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+import {
+  findQueueBlocker,
+  findSpentQueueQuota,
+} from '../../../cluster/state/queues/start-blockers.js';
 import { toWallTime } from '../../../model/dates.js';
-import type { RateLimit, StartLimits } from '../../../model/queue.js';
-import { quotaSpentUntil, rateOpensAt } from '../../../model/queues/rate-limit.js';
+import { getOwnLimits, type RateLimit, type StartLimits } from '../../../model/queue.js';
+import { handlerOf } from '../../../model/task.js';
 import { formatDuration, formatExactDuration } from '../../../model/text/durations.js';
 import type { ClusterTime } from '../../../model/time.js';
+import { groupBy } from '../../../model/util/multimap.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
-/** A rate limit that reopened within this time still counts as the bottleneck. */
-const RATE_OPEN_MS = 1000;
+/** PERF: `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
+const MAX_SAMPLED_GROUPS = 200;
 
 /**
  * Returns the queue's pause or halts, or else whatever holds back most of the queue's backlog.
  * Returns null if nothing holds the queue back.
  */
 export function findBottleneck(
-  state: ClusterState,
-  { name, settings, backlog, pendingReasons, halted }: QueueView,
-  nowMs: ClusterTime,
+  context: CauseContext,
+  { name, backlog, pendingReasons, halted }: QueueView,
   pausedBy: string | null,
 ): Bottleneck | null {
+  const { state, nowMs } = context;
   if (state.paused.has(ALL_TASKS))
     return { code: 'clusterPaused', detail: 'the whole cluster is paused' };
   if (state.paused.has(name))
@@ -29,78 +41,176 @@ export function findBottleneck(
 
   const queue = state.queues.byName.get(name);
   if (queue === undefined) return null;
-  const blockingLimit = findQueueBlocker(state, queue, nowMs)?.limit;
-  if (blockingLimit === 'postponed') {
-    const detail = `postponed by a handler for another ${formatDuration(queue.heldUntil - nowMs)}`;
-    return { code: 'postponed', detail };
-  }
+  const blocker = findQueueBlocker(state, queue, nowMs);
+  if (blocker?.queue && (blocker.reason === 'paused' || blocker.limit === 'postponed'))
+    return describeStop(queue, blocker.queue, blocker.until, nowMs);
+
   // An ordered group can be *halted*: it starts nothing more after one of its tasks has failed.
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
   if (backlog === pendingReasons.paused)
     return { code: 'groupPaused', detail: formatPausedGroups(queue) };
-
-  const { concurrency, rateLimit } = settings;
-  // A *quota* is a rate limit over a long period, such as a day, which can be used up early.
-  const spentUntil = quotaSpentUntil(queue.bucket, rateLimit, nowMs);
-  if (spentUntil !== null)
-    return {
-      code: 'rateLimit',
-      detail: `rate limit: ${formatRate(rateLimit)}, spent for another ${formatDuration(spentUntil - nowMs)}`,
-      quotaSpentUntil: toWallTime(state.clockSegments, spentUntil),
-    };
-  if (blockingLimit === 'concurrency')
-    return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
-
-  const opensAt = rateOpensAt(queue.bucket, rateLimit);
-  return findCommonestReason(pendingReasons, queue, {
-    isClosed: blockingLimit === 'rateLimit',
-    wasClosedLately: opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS,
-  });
+  return findCommonestCause(context, queue);
 }
 
-/** The reason for which the most tasks are waiting. `rate` describes the queue's rate limit. */
-function findCommonestReason(
-  pendingReasons: QueueView['pendingReasons'],
-  { settings, groups, pausedGroups }: QueueEntry,
-  rate: { readonly isClosed: boolean; readonly wasClosedLately: boolean },
+/** Describes the pause of `owner`, or its postponement if there is an `until`. */
+function describeStop(
+  queue: QueueEntry,
+  owner: QueueEntry,
+  until: ClusterTime | null,
+  nowMs: ClusterTime,
 ): Bottleneck {
-  const { limit: heldByLimit, nodeSlowed, noSuchNode } = pendingReasons;
-  const lackingRoom = pendingReasons.capacity + nodeSlowed;
-  if (noSuchNode > Math.max(heldByLimit, lackingRoom))
+  const code = until === null ? 'paused' : 'postponed';
+  const detail = until === null ? 'paused' : formatPostponement(until, nowMs);
+  if (owner === queue) return { code, detail };
+  return { code, detail: `queue ${owner.name} is ${detail}`, limitedBy: owner.name };
+}
+
+const sumTasks = (parts: readonly { readonly tasks: number }[]): number =>
+  parts.reduce((sum, { tasks }) => sum + tasks, 0);
+
+/** The parts that have the same key, and together have the most tasks. */
+function findLargest<Part extends { readonly tasks: number }>(
+  parts: readonly Part[],
+  keyOf: (part: Part) => string,
+): Part[] {
+  const totals = [...groupBy(parts, keyOf).values()].map((same) => ({
+    same,
+    tasks: sumTasks(same),
+  }));
+  const [largest] = totals.sort((a, b) => b.tasks - a.tasks);
+  return largest?.same.sort((a, b) => b.tasks - a.tasks) ?? [];
+}
+
+const isHeldByGroup = ({ cause }: BacklogPart): boolean =>
+  cause.reason === 'limit' && cause.queue === null && cause.limit !== 'handlerConcurrency';
+
+function findCommonestCause(context: CauseContext, queue: QueueEntry): Bottleneck {
+  const parts = divideBacklog(context, queue).filter(
+    ({ cause, tasks }) => tasks > 0 && cause.reason !== 'paused',
+  );
+  const ofGroups = parts.filter(isHeldByGroup);
+  const others = findLargest(
+    parts.filter((part) => !isHeldByGroup(part)),
+    ({ cause }) => `${cause.reason} ${cause.limit} ${cause.queue?.name}`,
+  );
+
+  // In an ordered queue, only the first task of a group can wait for anything else. The tasks behind
+  // it count as held back by the order, although they wait for the same thing. So groups are
+  // compared, and not tasks.
+  const tasks = sumTasks(others);
+  const { groups, pausedGroups, settings } = queue;
+  const otherGroups = groups.size - pausedGroups.size - tasks;
+  const outnumbersGroups = tasks > sumTasks(ofGroups) || (settings.ordered && tasks > otherGroups);
+
+  const [largest] = others;
+  return largest !== undefined && outnumbersGroups
+    ? describePart(context, queue, largest)
+    : describeGroups(queue, ofGroups, context.nowMs);
+}
+
+function describePart(
+  context: CauseContext,
+  queue: QueueEntry,
+  { cause, schedulingClass }: BacklogPart,
+): Bottleneck {
+  if (cause.queue !== null) return describeQueueLimit(context, queue, cause.queue, cause.limit);
+  if (cause.limit === 'handlerConcurrency') {
+    const detail = formatHandlerLimit(schedulingClass ? handlerOf(schedulingClass.run) : null);
+    return { code: 'handlerConcurrency', detail };
+  }
+
+  if (cause.reason === 'noSuchNode')
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };
-
-  // A busy queue's rate limit opens and closes all the time. While it is briefly open, the tasks
-  // are counted as lacking room, although the limit is what holds them back.
-  const isThrottled = rate.wasClosedLately && lackingRoom >= heldByLimit;
-  if (rate.isClosed || isThrottled)
-    return { code: 'rateLimit', detail: `rate limit: ${formatRate(settings.rateLimit)}` };
-
-  // In an ordered queue, only the first task of a group can lack room. The tasks behind it count as
-  // held back by the order, although they wait for room too. So groups are compared, not tasks.
-  const otherGroups = groups.size - pausedGroups.size - lackingRoom;
-  const mostGroupsLackRoom = settings.ordered && lackingRoom > Math.max(0, otherGroups);
-  const lacksRoom = lackingRoom > heldByLimit || mostGroupsLackRoom;
-  if (lacksRoom && nodeSlowed >= pendingReasons.capacity)
+  if (cause.reason === 'nodeSlowed')
     return {
       code: 'nodeSlowed',
       detail: 'a node has room, but is slowed because tasks have failed there',
     };
-  if (lacksRoom) return { code: 'capacity', detail: 'no node has room' };
-
-  return describeGroupLimits(settings);
+  return { code: 'capacity', detail: 'no node has room' };
 }
 
-function describeGroupLimits({ ordered, perGroup }: QueueView['settings']): Bottleneck {
-  if (ordered) return { code: 'ordered', detail: 'order: one task at a time in each group' };
+/** `owner` has the limit, and is either the queue or its limiter. */
+function describeQueueLimit(
+  { state, nowMs }: CauseContext,
+  queue: QueueEntry,
+  owner: QueueEntry,
+  limit: BacklogPart['cause']['limit'],
+): Bottleneck {
+  const describe = (
+    code: 'concurrency' | 'rateLimit',
+    { name, settings }: QueueEntry,
+  ): Bottleneck => {
+    const [kind, value] =
+      code === 'concurrency'
+        ? ['concurrency', formatConcurrency(settings.concurrency)]
+        : ['rate', formatRate(settings.rateLimit)];
+    if (name === queue.name) return { code, detail: `${kind} limit: ${value}` };
+    return { code, detail: `shared ${kind} limit of ${name}: ${value}`, limitedBy: name };
+  };
 
-  const limits = formatLimits(perGroup);
+  // A *quota* is a rate limit over a long period, such as a day, which can be used up early.
+  const quota = findSpentQueueQuota(queue, nowMs);
+  if (quota?.queue == null)
+    return describe(limit === 'concurrency' ? 'concurrency' : 'rateLimit', owner);
+
+  const rate = describe('rateLimit', quota.queue);
+  return {
+    ...rate,
+    detail: `${rate.detail}, spent for another ${formatDuration(quota.until - nowMs)}`,
+    quotaSpentUntil: toWallTime(state.clockSegments, quota.until),
+  };
+}
+
+/** Names the kind of group limit that holds back the most tasks. */
+function describeGroups(
+  { settings, heldGroups }: QueueEntry,
+  parts: readonly BacklogPart[],
+  nowMs: ClusterTime,
+): Bottleneck {
+  const groups = new Set(parts.flatMap(({ group }) => group ?? []));
+  for (const group of heldGroups) {
+    if (groups.size >= MAX_SAMPLED_GROUPS) break;
+    if (group.pausedAt === null) groups.add(group);
+  }
+
+  const sample = [...groups].map((group) => ({
+    group,
+    tasks: group.due,
+    code: toCode(group, nowMs),
+  }));
+  const [largest, ...others] = findLargest(sample, ({ code }) => code);
+  const code = largest?.code ?? (settings.ordered ? 'ordered' : 'perGroup');
+  if (code === 'ordered') return { code, detail: 'order: one task at a time in each group' };
+  if (code === 'perGroup' || largest === undefined)
+    return { code, detail: `limit for each group: ${formatLimits(settings.perGroup)}` };
+
+  const { name, heldUntil } = largest.group;
+  const group = `group ${JSON.stringify(name)}`;
   const detail =
-    limits === ''
-      ? 'some groups are postponed, or have reached their own limits'
-      : `limit for each group: ${limits}`;
-  return { code: 'perGroup', detail };
+    code === 'groupPostponed'
+      ? `${group} is ${formatPostponement(heldUntil, nowMs)}`
+      : `limit of ${group}: ${formatLimits(getOwnLimits(settings, name))}`;
+  return { code, detail: others.length === 0 ? detail : `${detail} (one of several such groups)` };
 }
+
+function toCode(group: GroupEntry, nowMs: ClusterTime): Bottleneck['code'] {
+  const closed = findGroupLimit(group, nowMs);
+  if (closed === 'groupPostponed') return closed;
+  if (group.queue.settings.ordered && (closed === null || closed === 'ordered')) return 'ordered';
+
+  // A limit can be the cause although it is open at this moment.
+  const { starts, limit } = findGroupAllowance(group, nowMs);
+  // Without any limit, the group is held by a postponement that has only just ended.
+  if (starts === Number.POSITIVE_INFINITY) return 'groupPostponed';
+  return nameGroupLimit(group, limit) === 'groupLimits' ? 'groupLimits' : 'perGroup';
+}
+
+export const formatPostponement = (until: ClusterTime, nowMs: ClusterTime): string =>
+  `postponed by a handler for another ${formatDuration(Math.max(0, until - nowMs))}`;
+
+export const formatHandlerLimit = (handler: string | null): string =>
+  `concurrency limit of the handler ${handler} on each worker`;
 
 export function formatHalts({ groups, listed: [first] }: NonNullable<QueueView['halted']>): string {
   const others = groups === 1 ? '' : ` (${groups.toLocaleString('en')} halted groups in all)`;

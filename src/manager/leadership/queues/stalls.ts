@@ -12,6 +12,7 @@
  * If a blocker ends, a new attempt takes its place, and a new attempt is not hung. So a backlog
  * that moves is never stalled.
  */
+
 import { canEverRun } from '../../../cluster/queries/volumes.js';
 import type {
   GroupEntry,
@@ -28,6 +29,7 @@ import {
   toAmounts,
 } from '../../../cluster/state/nodes/placement.js';
 import { findGroupLimit, isStopped } from '../../../cluster/state/queues/groups.js';
+import { countActive } from '../../../cluster/state/queues/shared-limits.js';
 import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { getGroupLimits } from '../../../model/queue.js';
@@ -104,6 +106,8 @@ class BlockerSearch {
 
     for (const task of hung) {
       this.#getHung(task.schedulingClass.queueEntry).push(task);
+      const { limiter } = task.schedulingClass.queueEntry;
+      if (limiter !== null) this.#getHung(limiter).push(task);
       // A lane links a task to its group within the queue.
       if (task.lane !== null) this.#getHung(task.lane.group).push(task);
     }
@@ -111,7 +115,8 @@ class BlockerSearch {
 
   listHungBlockers(queue: QueueEntry): readonly TaskEntry[] {
     const blocker = findQueueBlocker(this.#state, queue, this.#nowMs);
-    if (blocker?.limit === 'concurrency') return this.#listIfAllHung(queue);
+    if (blocker?.limit === 'concurrency' && blocker.queue !== null)
+      return this.#listIfAllHung(blocker.queue, countActive(blocker.queue));
     // A pause, a postponement and a rate limit make tasks wait on purpose.
     if (blocker !== null) return [];
 
@@ -132,16 +137,16 @@ class BlockerSearch {
     return getOrCreate(this.#hungByOwner, owner, () => []);
   }
 
-  #listIfAllHung(owner: QueueEntry | GroupEntry): TaskEntry[] {
+  #listIfAllHung(owner: QueueEntry | GroupEntry, active: number): TaskEntry[] {
     const hung = this.#getHung(owner);
-    return hung.length === owner.active ? hung : [];
+    return hung.length === active ? hung : [];
   }
 
   #listInGroups(queue: QueueEntry): TaskEntry[] {
     const groups = new Set(this.#getHung(queue).flatMap(({ lane }) => lane?.group ?? []));
     return [...groups]
       .filter((group) => queue.heldGroups.has(group) && waitsForOwnAttempts(group, this.#nowMs))
-      .flatMap((group) => this.#listIfAllHung(group));
+      .flatMap((group) => this.#listIfAllHung(group, group.active));
   }
 
   #listOnNodes(waiting: SchedulingClass): TaskEntry[] {

@@ -112,6 +112,25 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await client.submit('resizeImage', poster, { queue: 'posters', priority: 1000 });
   await page.goto(`${demo.address}/queues/posters`);
   await cause.getByText(/The quota is spent until .*\d.*burst: 1/).waitFor();
+
+  // The quota of `posters` is spent, so it now holds back a queue that joins it.
+  await client.queues.upsert('flyers', { weight: 2 });
+  await page.goto(`${demo.address}/queues/flyers`);
+  await page.getByRole('button', { name: 'Limits of flyers' }).click();
+  await page.getByLabel('Limited by').fill('postres');
+  await page.keyboard.press('Enter');
+  await page.getByRole('alert').getByText('queue postres has no settings').waitFor();
+  await page.getByLabel('Limited by').fill('posters');
+  await page.keyboard.press('Enter');
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+  await client.submit('resizeImage', poster, { queue: 'flyers' });
+  await cause.getByText('shared rate limit of posters').waitFor();
+  await cause.getByRole('link', { name: 'the page of queue posters' }).click();
+  await page.getByRole('listitem').getByRole('link', { name: 'flyers' }).waitFor();
+  await demo.inspect(t, page, 'queue-sharers');
+  await client.cancelTasks({ queue: 'flyers' });
+  await client.queues.reset('flyers');
+
   await client.cancelTasks({ queue: 'posters' });
   await client.queues.reset('posters');
 

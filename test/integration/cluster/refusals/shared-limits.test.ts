@@ -3,6 +3,7 @@
 import type { Command, CommandOf } from '../../../../src/model/command.js';
 import { Story, setQueue } from '../../../support/cluster/story.js';
 import t from '../../../support/exact-tap.js';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
 
 const invalid = (problem: string) => ({ code: 'invalidLimiter', problem }) as never;
 const OUT_OF_SCOPE = { code: 'outOfScope' } as const;
@@ -91,4 +92,15 @@ t.test("a limited token cannot join, leave or change another team's limit", asyn
     asTeam(setQueue('mail-2', { limitedBy: 'other' })),
     asTeam({ type: 'resetQueue', name: 'mail-2' }),
   );
+});
+
+t.test('limitedBy waits for the end of the upgrade', async (t) => {
+  const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
+  const set = (id: string, body: object) =>
+    sim.wait(sim.call(sim.leader, 'updateQueue', { params: { id }, body }));
+  await set('ses', { concurrency: 1, limitedBy: null });
+  await t.rejects(set('mail', { limitedBy: 'ses' }), { code: 'upgradeUnfinished' });
+
+  await sim.wait(sim.call(sim.leader, 'finishUpgrade', {}));
+  t.equal((await set('mail', { limitedBy: 'ses' })).settings.limitedBy, 'ses');
 });

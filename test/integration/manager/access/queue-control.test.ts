@@ -97,6 +97,21 @@ t.test("the grant cannot join, leave or change another team's limit", async (t) 
   t.match(bound.settings, { limitedBy: 'ses', concurrency: 1 });
   const free = await web.queues.update('mail-free', { limitedBy: 'mail-quota' });
   t.equal(free.settings.limitedBy, 'mail-quota');
+
+  await admin.queues.pause('ses');
+  await t.rejects(web.queues.resume('ses'), DENIED);
+  await web.queues.resume('mail-bound');
+  t.equal((await web.queues.get('mail-bound')).paused, true, 'the shared pause stays');
+
+  await admin.queues.upsert('invoices', { limitedBy: 'mail-quota' });
+  t.same((await web.queues.get('mail-quota')).sharers, ['mail-free'], 'other teams stay hidden');
+
+  // A role with more rights has the same scope, also if it replaces all settings.
+  const team = await connectAs({ name: 'team', role: 'operate', queues: ['mail-*'] });
+  await t.rejects(team.queues.upsert('mail-bound', {}), DENIED);
+  await t.rejects(team.queues.reset('mail-bound'), DENIED);
+  await t.rejects(team.apply({ queues: { 'mail-bound': {} } }), DENIED);
+  await t.rejects(team.apply({ queues: { 'mail-new': { limitedBy: 'ses' } } }), DENIED);
 });
 
 t.test('without a limit to queues, the grant covers each queue but not the cluster', async (t) => {

@@ -161,3 +161,18 @@ t.test('the gauge of alerts has bounded labels, without the ids of tasks', async
     [{ code: 'taskStuck', subject: '', severity: 'warning', notify: 'false' }, 2],
   ]);
 });
+
+t.test(
+  'a queue is stalled if the attempts of another queue hang under a shared limit',
+  async (t) => {
+    const cluster = await start(t, sleepForInput, []);
+    const sharer = { limitedBy: 'ses' };
+    await cluster.client.apply({ queues: { ses: { concurrency: 1 }, hung: sharer, work: sharer } });
+    await cluster.client.submit('work', '9d', { queue: 'hung' });
+    await cluster.advance('1s');
+    await cluster.client.submit('work', '1s');
+
+    t.equal(await isStalledAfter(cluster, '29m'), false);
+    t.equal(await isStalledAfter(cluster, '2m'), true);
+  },
+);

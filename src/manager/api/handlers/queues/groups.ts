@@ -8,25 +8,34 @@
  * group's backlog. A group keeps its tasks in lanes, one for each scheduling class.
  */
 
+import { findGroupAllowance } from '../../../../cluster/queries/queues/allowance.js';
 import {
   collectActiveTasks,
   findLongestWait,
   MAX_SEARCHED_TASKS,
 } from '../../../../cluster/queries/queues/groups.js';
+import {
+  type CauseContext,
+  findClassCause,
+  type WaitCause,
+} from '../../../../cluster/queries/queues/wait-causes.js';
 import type { GroupEntry, QueueEntry } from '../../../../cluster/state/entries.js';
 import { findGroupLimit } from '../../../../cluster/state/queues/groups.js';
-import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
 import { Heap } from '../../../../cluster/state/util/heap.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { getGroupLimits } from '../../../../model/queue.js';
-import type { Task } from '../../../../model/task.js';
-import { formatDuration } from '../../../../model/text/durations.js';
+import { handlerOf, type Task } from '../../../../model/task.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { must } from '../../../../model/util/invariant.js';
 import type { GroupOrder, GroupView } from '../../../../protocol/schemas/queues.js';
-import { scanNodes } from '../../../../scheduler/explain/pending-reason.js';
-import { formatConcurrency, formatRate } from '../../../leadership/queues/bottleneck.js';
+import { createCauseContext } from '../../../../scheduler/explain/pending-reason.js';
+import {
+  formatConcurrency,
+  formatHandlerLimit,
+  formatPostponement,
+  formatRate,
+} from '../../../leadership/queues/bottleneck.js';
+import type { Replica } from '../../../replica/replica.js';
 import { requireQueueInScope } from '../../../shared/roles.js';
 import { type ApiHandlers, implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
@@ -38,13 +47,15 @@ const DEFAULT_LIMIT = 20;
 const MAX_LISTED_TASKS = 5;
 /**
  * Tasks that need the same from a node form a scheduling class. Checking a class costs a scan of
- * the nodes, so a group with more classes than this is not checked.
+ * the nodes, so only this many classes of a group are checked.
  */
 const MAX_CHECKED_CLASSES = 8;
 /** A ranking looks at about this many due tasks in total, but at least two for each group. */
 const MAX_RANKED_TASKS = 200_000;
 /** A ranking pauses for other work after this many groups and tasks, or about a millisecond. */
 const WORK_PER_SLICE = 5000;
+
+const TURN = { code: 'turn', detail: 'waiting for its turn on a node' } as const;
 
 /** The figure by which groups are ranked, followed by two figures that break ties. */
 type Rank = readonly [number, number, number];
@@ -110,13 +121,7 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       const call = identifyCall(context, `${type} ${queue}`);
       await proposeOrThrow(replica, { type, queue, group, ...(call && { call }) }, context.caller);
 
-      const { state } = replica;
-      const [view] = describeGroups(
-        state,
-        state.queues.byName.get(queue),
-        [group],
-        replica.clusterMs(),
-      );
+      const [view] = describeGroups(replica, replica.state.queues.byName.get(queue), [group]);
       return must(view, 'each name gets a view');
     };
 
@@ -139,7 +144,7 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       const queue = state.queues.byName.get(id);
       const rankOf = ({ oldestDueAgeMs, backlog, running, retrying }: GroupView): Rank =>
         toRank(order, oldestDueAgeMs, backlog, running + retrying);
-      const groups = describeGroups(state, queue, names, replica.clusterMs()).sort(
+      const groups = describeGroups(replica, queue, names).sort(
         (a, b) => compareRanks(rankOf(b), rankOf(a)) || (a.name < b.name ? -1 : 1),
       );
       return { groups, total: queue?.groups.size ?? 0 };
@@ -148,11 +153,13 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
 }
 
 function describeGroups(
-  state: ClusterState,
+  replica: Replica,
   queue: QueueEntry | undefined,
   names: readonly string[],
-  nowMs: ClusterTime,
 ): GroupView[] {
+  const { state, leadership } = replica;
+  const nowMs = replica.clusterMs();
+  const context = createCauseContext(state, leadership?.placement.scheduler ?? null, nowMs);
   const active = collectActiveTasks(
     state,
     names.flatMap((name) => queue?.groups.get(name) ?? []),
@@ -172,7 +179,7 @@ function describeGroups(
       backlog: group?.due ?? 0,
       retrying: queue?.retryingByGroup.get(name) ?? 0,
       oldestDueAgeMs: group === undefined ? 0 : findLongestWait(state, group, nowMs),
-      bottleneck: queue === undefined ? null : findGroupBottleneck(state, queue, name, nowMs),
+      bottleneck: queue === undefined ? null : findGroupBottleneck(context, queue, name),
       runningTasks: (active.get(group) ?? [])
         .map((task) => ({
           id: task.id,
@@ -191,10 +198,9 @@ const getAssignedAt = ({ status }: Task): ClusterTime => status.attempts.at(-1)?
  * queue already shows the other causes.
  */
 function findGroupBottleneck(
-  state: ClusterState,
+  context: CauseContext,
   queue: QueueEntry,
   name: string,
-  nowMs: ClusterTime,
 ): GroupView['bottleneck'] {
   const group = queue.groups.get(name);
   if (group?.pausedAt != null) return { code: 'paused', detail: 'paused' };
@@ -204,36 +210,14 @@ function findGroupBottleneck(
     return { code: 'halted', detail: 'halted at a failed task', taskId: halt.taskId };
 
   if (group === undefined || group.due === 0) return null;
-  const own = describeOwnLimit(group, nowMs);
-  if (own !== null) return own;
-
-  const blocker = findQueueBlocker(state, queue, nowMs);
-  if (blocker === null) {
-    return lacksNode(state, group)
-      ? { code: 'noSuchNode', detail: 'no node can run its tasks' }
-      : { code: 'turn', detail: 'waiting for its turn on a node' };
-  }
-  if (blocker.reason === 'paused') return { code: 'queue', detail: 'the queue is paused' };
-  if (blocker.limit === 'postponed') return { code: 'queue', detail: 'the queue is postponed' };
-  const limit = blocker.limit === 'concurrency' ? 'concurrency' : 'rate';
-  return { code: 'queue', detail: `the ${limit} limit of the queue` };
+  return describeClosedGroup(group, context.nowMs) ?? describeOpenGroup(context, group);
 }
 
-/** Whether no node could ever run any of the group's due tasks. */
-const lacksNode = (state: ClusterState, { lanes }: GroupEntry): boolean =>
-  lanes.size <= MAX_CHECKED_CLASSES &&
-  [...lanes].every(
-    ([schedulingClass, { due }]) => due.items.length === 0 || !scanNodes(state, schedulingClass),
-  );
-
-function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
-  const { queue, name, first, active, heldUntil } = group;
+function describeClosedGroup(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
+  const { queue, first, active, heldUntil } = group;
   const limit = findGroupLimit(group, nowMs);
   if (limit === 'groupPostponed')
-    return {
-      code: 'postponed',
-      detail: `postponed by a handler for another ${formatDuration(heldUntil - nowMs)}`,
-    };
+    return { code: 'postponed', detail: formatPostponement(heldUntil, nowMs) };
 
   // `first` is the group's oldest unfinished task. It is `grouped` while it is due in its lane.
   const waitsForFirstTask = first !== null && (active > 0 || first.queued !== 'grouped');
@@ -243,10 +227,39 @@ function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bot
       detail: 'order: an earlier task must finish first',
       taskId: first.id,
     };
+  return limit === null ? null : describeOwnLimit(group, nowMs);
+}
 
-  if (limit === null) return null;
-  const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
-  return concurrency !== null && active >= concurrency
+function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
+  const { concurrency, rateLimit } = getGroupLimits(group.queue.settings, group.name);
+  return findGroupAllowance(group, nowMs).limit === 'concurrency'
     ? { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` }
     : { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+}
+
+/** The cause of the group's largest lane that any node can run. */
+function describeOpenGroup(context: CauseContext, group: GroupEntry): GroupView['bottleneck'] {
+  const lanes = [...group.lanes.values()]
+    .filter(({ heapIndex, due }) => heapIndex >= 0 || (!group.queue.settings.ordered && due.first))
+    .sort((a, b) => b.due.items.length - a.due.items.length);
+
+  for (const { schedulingClass } of lanes.slice(0, MAX_CHECKED_CLASSES)) {
+    const cause = findClassCause(context, schedulingClass, group);
+    if (cause.reason === 'noSuchNode') continue;
+    if (cause.queue !== null)
+      return { code: 'queue', detail: describeQueueCause(group.queue, cause) };
+    if (cause.limit === 'handlerConcurrency')
+      return { code: cause.limit, detail: formatHandlerLimit(handlerOf(schedulingClass.run)) };
+    return cause.reason === 'limit' ? describeOwnLimit(group, context.nowMs) : TURN;
+  }
+
+  const areAllChecked = lanes.length > 0 && lanes.length <= MAX_CHECKED_CLASSES;
+  return areAllChecked ? { code: 'noSuchNode', detail: 'no node can run its tasks' } : TURN;
+}
+
+function describeQueueCause(own: QueueEntry, { reason, limit, queue }: WaitCause): string {
+  const owner = queue === own ? 'the queue' : `queue ${queue?.name}`;
+  if (reason === 'paused') return `${owner} is paused`;
+  if (limit === 'postponed') return `${owner} is postponed`;
+  return `the ${limit === 'concurrency' ? 'concurrency' : 'rate'} limit of ${owner}`;
 }

@@ -1,7 +1,7 @@
 /** The routes that show queues, change their settings, and pause them. */
 
 import { listQueueNames } from '../../../../cluster/queries/queues/queues.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
+import { inScope, type Scope, scopeOf } from '../../../../model/access/scope.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { taskId } from '../../../../model/ids.js';
@@ -73,7 +73,12 @@ export function queueHandlers({ replica }: HandlersOptions) {
       requireQueueInScope(caller, params.id);
       await replica.read();
 
-      const view = { ...getView(params.id), slowest: listSlowest(replica, params.id) };
+      const sharers = listSharers(replica, params.id, scopeOf(caller));
+      const view = {
+        ...getView(params.id),
+        ...(sharers.length > 0 && { sharers }),
+        slowest: listSlowest(replica, params.id),
+      };
       const starvedBy = findStarvation(replica.state, view, scopeOf(caller));
       if (starvedBy === null || view.bottleneck == null) return view;
       return { ...view, bottleneck: { ...view.bottleneck, starvedBy } };
@@ -98,6 +103,11 @@ export function queueHandlers({ replica }: HandlersOptions) {
     resetQueue: ({ params }, context) => change({ type: 'resetQueue', name: params.id }, context),
   });
 }
+
+const listSharers = ({ state }: Replica, name: string, scope: Scope): string[] =>
+  Array.from(state.queues.byName.get(name)?.sharing?.sharers ?? [], (sharer) => sharer.name)
+    .filter((sharer) => inScope(scope, sharer))
+    .sort();
 
 const listSlowest = (replica: Replica, name: string) =>
   replica.recorder.queueTimes.listSlowest(name, replica.clusterMs()).map((task) => ({

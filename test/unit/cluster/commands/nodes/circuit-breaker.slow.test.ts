@@ -29,6 +29,7 @@ import { EVERYTHING } from '../../../../../src/model/access/scope.js';
 import { nodeId, taskId } from '../../../../../src/model/ids.js';
 import { handlerOf, type Task } from '../../../../../src/model/task.js';
 import { explain } from '../../../../../src/scheduler/explain/explain.js';
+import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.js';
 import {
   createHalfFull,
   draw,
@@ -500,9 +501,10 @@ t.test('nodes, queues and explanations say that a node is slowed, while it is', 
 
   const listSlowed = () => [...state.nodes.values()].map((node) => nodeView(node).slowed);
   t.same(listSlowed(), [['handler work'], []]);
-  const queue = queueView(state, 'work', fleet.at, () => true);
+  const context = createCauseContext(state, null, fleet.at);
+  const queue = queueView(context, 'work');
   t.match(queue, { backlog: 20, pendingReasons: { capacity: 0, nodeSlowed: 20 } });
-  t.equal(findBottleneck(state, queue, fleet.at, null)?.code, 'nodeSlowed');
+  t.equal(findBottleneck(context, queue, null)?.code, 'nodeSlowed');
   t.match(
     formatExplanation(explain(state, state.tasks.get(taskId('t40')) as Task)),
     /^t40 .*\(nodeSlowed\)\nPending. Node n0 has room, but is slowed/,

@@ -25,6 +25,7 @@ import {
   type RateBucket,
 } from '../../../../../src/model/queue.js';
 import { chargeStart, rateOpensAt } from '../../../../../src/model/queues/rate-limit.js';
+import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.js';
 import { nextDueMs } from '../../../../../src/scheduler/timers.js';
 import { bare, Cluster, submit } from '../../../../support/cluster/replicas.js';
 import t from '../../../../support/exact-tap.js';
@@ -89,12 +90,7 @@ class QueueCluster extends Cluster {
   }
 
   view(name = 'work') {
-    return queueView(
-      this.state,
-      name,
-      this.at,
-      (task) => task.options.resources.slots < TOO_MANY_SLOTS,
-    );
+    return queueView(createCauseContext(this.state, null, this.at), name);
   }
 }
 

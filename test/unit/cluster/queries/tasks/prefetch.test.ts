@@ -93,10 +93,12 @@ t.test('a task under a limit of its queue or group is not prefetched', async (t)
     { rateLimit },
     { perGroup: { concurrency: 100 } },
     { perGroup: { rateLimit } },
+    { limitedBy: 'ses' },
   ];
 
   const canPrefetchUnder = (settings: QueuePatch): boolean => {
     const cluster = withFullNode();
+    cluster.one({ type: 'upsertQueue', name: 'ses', settings: { rateLimit }, merge: false }, 'ok');
     cluster.one({ type: 'upsertQueue', name: 'q', settings, merge: false }, 'ok');
     cluster.submit('task', { queue: 'q', group: 'g' });
     return prefetch(cluster, 'task');

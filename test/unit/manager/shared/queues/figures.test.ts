@@ -92,18 +92,26 @@ t.test(
   },
 );
 
-t.test('a rate limit is named also between its opening and the next start', async (t) => {
-  const { sim, set, submit, view } = await open({ slots: 1 });
-  await set('mail', { rateLimit: { max: 1, per: 200 } });
-  await submit('mail', 3);
+t.test(
+  'a rate limit is named only until it allows a start for which no node has room',
+  async (t) => {
+    const { sim, set, submit, view } = await open({ slots: 1 });
+    await set('mail', { rateLimit: { max: 1, per: 200 } });
+    await submit('mail', 3);
 
-  // The limit allows the next start after 200 ms, but the only slot is still taken.
-  await sim.elapse(400);
-  t.match(await view('mail'), { pendingReasons: { limit: 0 }, bottleneck: { code: 'rateLimit' } });
+    t.match(await view('mail'), {
+      pendingReasons: { limit: 2 },
+      bottleneck: { code: 'rateLimit' },
+    });
 
-  await sim.elapse(1000);
-  t.match(await view('mail'), { bottleneck: { code: 'capacity' } }, 'but not for long');
-});
+    // The limit allows the next start after 200 ms, but the only slot is still taken.
+    await sim.elapse(400);
+    t.match(await view('mail'), {
+      pendingReasons: { capacity: 2 },
+      bottleneck: { code: 'capacity' },
+    });
+  },
+);
 
 t.test('the overview splits the pending tasks, and names late and paused queues', async (t) => {
   const { sim, call, set, submit, overview } = await open({ slots: 1 });

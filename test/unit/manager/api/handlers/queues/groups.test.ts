@@ -41,3 +41,24 @@ t.test('a limited token neither changes nor sees the paused groups of another te
     t.equal(await sim.codeOf(sim.call(sim.leader, route, ACME, team('mail'))), 'permissionDenied');
   t.same([await listAlerts('export'), await listAlerts('mail')], [['export'], []]);
 });
+
+t.test('the row of a group names a limit that is open, if the nodes have room', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 1, disabledControllers: ['placement'] });
+  const call: typeof sim.call = (...args) => sim.wait(sim.call(...args) as never) as never;
+  const describe = async (queue: string, body: object) => {
+    await call(sim.leader, 'upsertQueue', { params: { id: queue }, body });
+    for (const n of [1, 2, 3])
+      await sim.wait(sim.submit(sim.leader, { id: `${queue}-${n}`, queue, group: 'acme' }));
+    const { groups } = await call(sim.leader, 'listGroups', { params: { id: queue } });
+    return groups[0]?.bottleneck?.detail;
+  };
+  const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots: 2 }));
+  await sim.wait(sim.watch(sim.leader, 'n', session));
+  sim.leader.replica.leadership?.placement.scheduler.plan(0);
+
+  const rateLimit = { max: 1, per: '1s' };
+  t.equal(await describe('ses', { rateLimit }), 'the rate limit of the queue');
+  t.equal(await describe('sharer', { limitedBy: 'ses' }), 'the rate limit of queue ses');
+  t.equal(await describe('own', { perGroup: { rateLimit } }), 'rate limit: 1 a second');
+  t.equal(await describe('loose', { concurrency: 3 }), 'waiting for its turn on a node');
+});

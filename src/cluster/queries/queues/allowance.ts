@@ -1,0 +1,37 @@
+/* How many starts the limits of one queue or group allow now, by the applied state alone. */
+
+import { getGroupLimits, type StartLimits } from '../../../model/queue.js';
+import { countAllowed } from '../../../model/queues/rate-limit.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { GroupEntry, QueueEntry } from '../../state/entries.js';
+import { countActive } from '../../state/queues/shared-limits.js';
+
+export interface Allowance {
+  /** Infinity if there is no limit. */
+  readonly starts: number;
+  /** The limit that allows fewer starts. */
+  readonly limit: keyof StartLimits;
+}
+
+const UNLIMITED: Allowance = { starts: Number.POSITIVE_INFINITY, limit: 'concurrency' };
+const NO_CHANGES = { starts: [], ends: 0 };
+
+function findAllowance(
+  { concurrency, rateLimit }: StartLimits,
+  used: Pick<GroupEntry, 'active' | 'bucket'>,
+  nowMs: ClusterTime,
+): Allowance {
+  if (concurrency === null && rateLimit === null) return UNLIMITED;
+
+  const byConcurrency = countAllowed({ concurrency, rateLimit: null }, used, NO_CHANGES, nowMs);
+  const byRate = countAllowed({ concurrency: null, rateLimit }, used, NO_CHANGES, nowMs);
+  const limit = byConcurrency <= byRate ? 'concurrency' : 'rateLimit';
+  return { starts: Math.max(0, Math.min(byConcurrency, byRate)), limit };
+}
+
+/** The attempts of the queue's sharers count too. The limits of its limiter do not. */
+export const findQueueAllowance = (queue: QueueEntry, nowMs: ClusterTime): Allowance =>
+  findAllowance(queue.settings, { active: countActive(queue), bucket: queue.bucket }, nowMs);
+
+export const findGroupAllowance = (group: GroupEntry, nowMs: ClusterTime): Allowance =>
+  findAllowance(getGroupLimits(group.queue.settings, group.name), group, nowMs);

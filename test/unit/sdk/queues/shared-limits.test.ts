@@ -1,0 +1,108 @@
+/** What a user sees of queues that share a limit. */
+
+import { PostponeError } from '../../../../src/index.js';
+import { createTestCluster } from '../../../../src/testing/index.js';
+import t, { type Test } from '../../../support/exact-tap.js';
+
+const SHARER = { limitedBy: 'ses' };
+
+async function open(t: Test, ses: object) {
+  const tries: number[] = [];
+  const cluster = await createTestCluster({
+    handlers: {
+      mail() {},
+      throttled() {
+        throw new PostponeError('1h', { queue: true });
+      },
+      async flaky(_: undefined, { step }) {
+        const send = () => {
+          tries.push(cluster.now());
+          throw new Error('busy');
+        };
+        await step('send', send, { maxAttempts: 3, backoff: { delay: 1 } });
+      },
+    },
+  });
+  t.teardown(() => cluster.close());
+
+  const { client } = cluster;
+  await client.apply({ queues: { receipts: SHARER, campaigns: SHARER, ses } });
+  const submit = async (queue: string, name: 'mail' | 'throttled' | 'flaky' = 'mail') =>
+    (await client.submit(name, undefined, { queue, maxAttempts: 1 })).id;
+  return { cluster, client, submit, tries };
+}
+
+t.test('a refusal names the field, in a call and in a file', async (t) => {
+  const { client } = await open(t, { concurrency: 1 });
+  await t.rejects(client.queues.update('news', { limitedBy: 'sse' }), {
+    code: 'invalidRequest',
+    path: ['limitedBy'],
+    message: /queue sse has no settings/,
+  });
+  await t.rejects(client.apply({ queues: { news: { limitedBy: 'receipts' } } }), {
+    path: ['queues', 'news', 'limitedBy'],
+    message: /chain/,
+  });
+});
+
+t.test('the shared limit is named, and the limiter lists its sharers', async (t) => {
+  const { cluster, client, submit } = await open(t, { rateLimit: { max: 1, per: '1h' } });
+  await submit('campaigns');
+  await cluster.advance('2m');
+  const id = await submit('receipts');
+
+  t.same((await client.queues.get('ses')).sharers, ['campaigns', 'receipts']);
+  t.match(await client.queues.get('receipts'), {
+    pendingReasons: { limit: 1 },
+    bottleneck: {
+      code: 'rateLimit',
+      limitedBy: 'ses',
+      detail: /^shared rate limit of ses: 1 an hour, spent for another 58/,
+    },
+  });
+  t.match(await client.explain(id), {
+    summary: /The shared limit rateLimit of queue ses holds it back.*quota of queue ses is spent/,
+    unblock: ['Wait, or change rateLimit with quorate queues set ses.', /spent quota/],
+  });
+});
+
+t.test('a pause or postponement spreads from the limiter, and not to it', async (t) => {
+  const { cluster, client, submit } = await open(t, { concurrency: 5 });
+  await client.queues.pause('campaigns');
+  await client.waitFor(await submit('receipts'));
+
+  await client.queues.pause('ses');
+  const id = await submit('receipts');
+  await cluster.advance('1m');
+  t.match(await client.queues.get('receipts'), {
+    paused: true,
+    pendingReasons: { paused: 1 },
+    bottleneck: { code: 'paused', detail: 'queue ses is paused', limitedBy: 'ses' },
+  });
+  t.match((await client.explain(id)).unblock, [/quorate queues resume ses/]);
+  await client.queues.resume('ses');
+  await client.waitFor(id);
+
+  await submit('ses', 'throttled');
+  await cluster.advance('1s');
+  const later = await submit('receipts');
+  await cluster.advance('1m');
+  t.match((await client.explain(later)).summary, /A handler has postponed queue ses until/);
+  t.match((await client.queues.get('receipts')).bottleneck, {
+    code: 'postponed',
+    limitedBy: 'ses',
+  });
+  await cluster.advance('1h');
+  t.equal((await client.getTask(later)).state, 'succeeded');
+});
+
+t.test('the retries of steps count towards the shared rate', async (t) => {
+  const { cluster, submit, tries } = await open(t, { rateLimit: { max: 1, per: '5s' } });
+  await submit('receipts', 'flaky');
+  await submit('campaigns', 'flaky');
+  await cluster.advance('1m');
+
+  t.equal(tries.length, 6);
+  const gaps = tries.slice(1).map((at, index) => at - (tries[index] as number));
+  t.ok(Math.min(...gaps) >= 4900, `${gaps}`);
+});

@@ -5,8 +5,10 @@
  * A story may use any harness that is built on `Replica`. The story is played at the version of that
  * release, so it must not assert what only the new rule would do.
  */
+
 import type { ReportItem } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
+import { must } from '../../../src/model/util/invariant.js';
 import type { Rule } from '../../../src/model/versions.js';
 import { item, submit } from '../../support/cluster/replicas.js';
 import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
@@ -19,7 +21,10 @@ import {
   deleteTask,
   type Entry,
   job,
+  putSchedule,
   retry,
+  S,
+  SKIPS_OVERLAP,
   times,
   workflow,
 } from '../../support/cluster/story.js';
@@ -108,6 +113,19 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
 
   taskRules: {
     first: () => new RetryStory().start('a').write('a', [UNDOABLE], { rulesVersion: 11 }),
+  },
+
+  healthyOverlaps: {
+    skip() {
+      const cluster = new RetryStory().accepts(putSchedule(SKIPS_OVERLAP));
+      for (const id of ['runs', 'overlaps']) {
+        const { revision } = must(cluster.state.schedules.get(S), 'the schedule is stored');
+        const runs = [{ taskId: taskId(id), dueAt: cluster.at }];
+        const nextDueAt = cluster.at + 1000;
+        cluster.accepts({ type: 'runSchedule', id: S, revision, runs, missedRuns: 0, nextDueAt });
+        cluster.wait(1000);
+      }
+    },
   },
 
   keptQueueUpdates: {

@@ -22,8 +22,8 @@ export const QUEUES: readonly Mutant[] = [
     'apply-trusts-concurrency',
     'only the scheduler checks the concurrency of a queue',
     'src/cluster/state/queues/start-blockers.ts',
-    'active >= settings.concurrency',
-    'active > settings.concurrency',
+    'countActive(queue) >= concurrency',
+    'countActive(queue) > concurrency',
     unit('retried tasks obey the concurrency of their '),
   ),
 ];

@@ -1,5 +1,6 @@
 import { types } from 'node:util';
 import { v7 } from 'uuid';
+import { parsePayload, stringifyPayload, toBigInt } from '../model/util/json-numbers.js';
 import { QuorateError } from '../protocol/errors.js';
 import {
   type Handlers,
@@ -425,7 +426,7 @@ export class QuorateClient<
     if (typeof handler !== 'object' || handler.input === undefined) return null;
     // Validate the input against the handler's schema, in the form in which the worker will get it.
     // The callback would get the validated value, which is not needed here.
-    return withInput(name, handler.input, asJson(input), () => null) as Promise<null> | null;
+    return withInput(name, handler.input, asReceived(input), () => null) as Promise<null> | null;
   }
 
   /** Adds an id if there is none. The client rejects a value that is not an object. */
@@ -466,5 +467,7 @@ function hasSingleJsonInput(task: TaskOptions & { input?: unknown; run?: unknown
   }
 }
 
-const asJson = (value: unknown): unknown =>
-  types.isUint8Array(value) ? value : JSON.parse(JSON.stringify(value) ?? 'null');
+const asReceived = (value: unknown): unknown =>
+  types.isUint8Array(value)
+    ? Buffer.from(value)
+    : parsePayload(stringifyPayload(value ?? null), toBigInt);

@@ -1,4 +1,5 @@
 import { setMaxListeners } from 'node:events';
+import { parsePayload, toBigInt } from '../model/util/json-numbers.js';
 import type { StreamPage } from '../protocol/schemas/task-streams.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
 import type { Caller } from './caller.js';
@@ -105,10 +106,11 @@ function* toEvents(page: StreamPage, stepsWithChunks: Set<string>): Generator<St
     stepsWithChunks.clear();
   }
 
-  for (const { type, step, values } of page.items) {
+  for (const { type, step, values, json } of page.items) {
     if (type === 'chunks') {
       stepsWithChunks.add(step);
-      for (const value of values) yield { type: 'chunk', step, value };
+      const chunks = json === undefined ? values : (parsePayload(json, toBigInt) as unknown[]);
+      for (const value of chunks) yield { type: 'chunk', step, value };
     } else if (stepsWithChunks.delete(step)) {
       yield { type: 'reset', step };
     }

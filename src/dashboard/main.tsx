@@ -3,6 +3,11 @@ import { KEY_PARAMETER, keyHeader } from '../protocol/dashboard-pages.js';
 import { logIn } from './api.js';
 import { App } from './app.js';
 
+declare global {
+  /** The types of handlers mention Buffer, and the dashboard lacks the types of Node.js. */
+  type Buffer = Uint8Array;
+}
+
 /** Uses the key in an address from `quorate dashboard`, and removes it from the address bar. */
 async function redeemKey(): Promise<void> {
   const key = new URLSearchParams(location.search).get(KEY_PARAMETER);

@@ -108,6 +108,8 @@ export const RULES = {
   rollbacksAfterFailFast: 10,
   /** The header of a history has a `rulesVersion` (steps/task-rules.ts). */
   taskRules: 11,
+  /** A rule of tasks: values arrive as they were sent, and an invalid result starts no undoing. */
+  exactValues: 11,
   /** A token can have the grant `controlsQueues`. */
   queueControlGrants: 11,
   /** A queue's record has the `updates` of its settings, and a file can keep them (`keepsUpdates`). */

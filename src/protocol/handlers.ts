@@ -68,7 +68,8 @@ export interface StepOptions<Value = unknown> {
    * within an hour, unless it throws a NonRetryableError. It must not call steps or waits.
    *
    * `value` is the step's value. It is `undefined` if the step has failed or was interrupted, in
-   * which case the step may or may not have had its effect.
+   * which case the step may or may not have had its effect. It is `null` if the step has returned
+   * nothing.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly undo?: (value: Value | undefined, context: UndoContext) => unknown;
@@ -210,8 +211,8 @@ export interface HandlerContext {
   readonly step: <Value>(
     name: string,
     body: (context: StepContext) => Value,
-    options?: StepOptions<NoInfer<AsReceived<Awaited<Value>>>>,
-  ) => Promise<AsReceived<Awaited<Value>>>;
+    options?: StepOptions<NoInfer<AsUndone<AsStored<Awaited<Value>>>>>,
+  ) => Promise<AsStored<Awaited<Value>>>;
   /**
    * Waits for a duration such as `'3d'`, or a number of milliseconds. A waiting task does not
    * occupy a slot, unless one of its steps is running.
@@ -263,9 +264,8 @@ export interface HandlerContext {
    */
   readonly getCheckpoint: <Value = unknown>(name: string) => Value | undefined;
   /**
-   * Stores a JSON value or a Uint8Array with the task. An Error is stored as a plain object with
-   * its `name`, `message` and fields. If a later attempt has already begun, the call never
-   * resolves.
+   * Stores a JSON value or bytes with the task. If a later attempt has already begun, the call
+   * never resolves.
    */
   readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
   /**
@@ -338,7 +338,8 @@ export interface CheckedHandler<Schema extends AnySchema = AnySchema> {
   readonly concurrency?: number;
   /**
    * Your own error classes. A handler gets a copy of a step's error, and `instanceof` works on that
-   * copy for these classes and for the built-in classes.
+   * copy for these classes and for the built-in classes. With any other class of the error,
+   * `instanceof` fails the task.
    */
   readonly errors?: readonly ErrorClass[];
   /** The handler. It gets the parsed input; what it returns is stored as JSON, at most 1 MiB. */
@@ -412,18 +413,18 @@ type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => 
     : never;
 
 /**
- * The type in which a returned value reaches its reader. A Buffer arrives as a plain Uint8Array.
+ * The type in which a returned value reaches its reader. Bytes arrive as a Buffer.
  * `0 extends 1 & Value` is true only for `any`, which stays as it is.
  */
 type AsReceived<Value> = 0 extends 1 & Value
   ? Value
   : Value extends Uint8Array
-    ? Uint8Array
+    ? Buffer
     : AsJson<Value>;
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
-/** JSON writes these types as `{}`. Returning a Map or a Set makes the task fail. */
+/** JSON would write these types as `{}`, so a result that contains one makes the task fail. */
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
 
@@ -437,7 +438,7 @@ export type AsJson<Value> = 0 extends 1 & Value
   ? Value
   : unknown extends Value
     ? unknown
-    : Value extends string | number | boolean | null
+    : Value extends string | number | boolean | bigint | null
       ? Value
       : Value extends Nothing | Unserializable
         ? null
@@ -473,6 +474,60 @@ type IsTuple<List extends readonly unknown[]> = '0' extends keyof List
   : List extends readonly [] | readonly [...unknown[], unknown]
     ? true
     : false;
+
+/** A date, by its shape, because the house rules keep its class out of this folder. */
+interface DateLike {
+  getTime(): number;
+  setUTCMilliseconds(ms: number): number;
+}
+/** The classes whose instances a step can return as they are. */
+type BuiltIn = DateLike | URL | RegExp | Error | ArrayBuffer | ArrayBufferView;
+
+/** What a step keeps of an instance such as an ObjectId, whose `toJSON` returns no object. */
+interface StoredScalar<Written> {
+  toJSON(): Written;
+  toString(): string;
+}
+
+/**
+ * The type in which a handler gets the value of a step. Built-in values stay as they are. Any other
+ * object keeps its fields, or those of its `toJSON`, and loses its methods.
+ */
+type AsStored<Value> = 0 extends 1 & Value
+  ? Value
+  : unknown extends Value
+    ? unknown
+    : Value extends string | number | boolean | bigint | null | Nothing | BuiltIn
+      ? Value
+      : Value extends Unserializable
+        ? never
+        : Value extends ReadonlyMap<infer Key, infer Item>
+          ? Map<AsStored<Key>, AsStored<Item>>
+          : Value extends ReadonlySet<infer Item>
+            ? Set<AsStored<Item>>
+            : Value extends { toJSON(): infer Written }
+              ? WrittenAsStored<Written>
+              : Value extends readonly unknown[]
+                ? ArrayAsStored<Value>
+                : {
+                    [Key in keyof Value as Value[Key] extends Unserializable
+                      ? never
+                      : Key]: AsStored<Value[Key]>;
+                  };
+type WrittenAsStored<Written> = 0 extends 1 & Written
+  ? Written
+  : [Written] extends [string | number | boolean | null]
+    ? StoredScalar<Written>
+    : AsStored<Written>;
+/** See ArrayAsJson. */
+type ArrayAsStored<List extends readonly unknown[]> =
+  IsTuple<List> extends true
+    ? { [At in keyof List]: AsStored<List[At]> }
+    : List extends unknown[]
+      ? AsStored<List[number]>[]
+      : readonly AsStored<List[number]>[];
+/** An `undo` gets null for an empty value, because `undefined` means that the step has failed. */
+type AsUndone<Value> = Value extends Nothing ? null : Value;
 
 /** A handler's schema rejected an input. The task fails unless another worker accepts it. */
 export class InvalidInputError extends Error {

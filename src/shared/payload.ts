@@ -21,12 +21,16 @@ import {
 import { compressedBytes } from '../model/tasks/payload-size.js';
 import { shareAcrossCopies } from '../model/util/instanceof.js';
 import {
+  type NumberParser,
   parsePayload,
+  RawJson,
   RawNumber,
   stringifyJson,
+  stringifyPayload,
   toBigInt,
   toRawNumber,
 } from '../model/util/json-numbers.js';
+import { compactJson } from '../model/util/json-text.js';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {
@@ -107,12 +111,12 @@ export function encodeValue(
 ): SerializedValue | undefined {
   if (types.isUint8Array(value))
     return encodeBytes('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
-  const text: string | undefined = stringifyJson(value);
+  const text: string | undefined = stringifyPayload(value);
   if (text === undefined) return text;
 
   // PERF: a converter makes JSON.stringify much slower, so first look for what a typed array becomes.
   const needsConversion = hasTypedArray || text.includes('{"0":');
-  return encodeText(needsConversion ? stringifyJson(value, undefined, toPlainArray) : text);
+  return encodeText(needsConversion ? stringifyPayload(value, toPlainArray) : text);
 }
 
 const toPlainArray = (part: unknown): unknown => (types.isTypedArray(part) ? [...part] : part);
@@ -147,15 +151,35 @@ export const isBytes = (
 
 const NOT_JSON = 'its data is not JSON in UTF-8';
 
-/** Returns a JSON value or a Uint8Array. Throws InvalidPayloadError. */
-export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): unknown {
-  const plain = typeof payload === 'string' ? payload : expand(payload);
-  // Copied, because a Buffer may share its memory with others.
-  if (isBytes(payload)) return new Uint8Array(plain as Buffer);
+/** Turns a payload into what its reader gets. Throws InvalidPayloadError. */
+export type Decoder = (payload: SerializedValue) => unknown;
 
-  if (typeof plain !== 'string' && !isUtf8(plain)) throw new InvalidPayloadError(NOT_JSON);
+/** Returns a JSON value or a Buffer. Throws InvalidPayloadError. */
+export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): unknown {
+  // Copied, because a Buffer may share its memory with others.
+  if (isBytes(payload)) return Buffer.from(new Uint8Array(expand(payload)).buffer);
+  return parseText(toText(payload), parseNumber);
+}
+
+/** Like `decodeValue`, for a reader in another language. JSON is checked, but stays text. */
+export const decodeText: Decoder = (payload) => {
+  if (isBytes(payload)) return expand(payload);
+  const text = toText(payload);
+  parseText(text, Number);
+  // In valid JSON, a line break can only be white space.
+  return new RawJson(text.replace(/[\r\n]/g, ' '));
+};
+
+function toText(payload: SerializedValue): string {
+  if (typeof payload === 'string') return payload;
+  const plain = expand(payload);
+  if (!isUtf8(plain)) throw new InvalidPayloadError(NOT_JSON);
+  return plain.toString();
+}
+
+function parseText(text: string, parseNumber: NumberParser): unknown {
   try {
-    return parsePayload(plain.toString(), parseNumber, requireFinite);
+    return parsePayload(text, parseNumber, requireFinite);
   } catch (error) {
     // Leave out the parser's message, which quotes the data.
     throw error instanceof InvalidPayloadError ? error : new InvalidPayloadError(NOT_JSON);
@@ -257,11 +281,11 @@ function decodeAll(
  * throws InvalidPayloadError only when its field is read, so the other tasks in the response remain
  * usable.
  */
-export function decodeToValues(response: unknown, parseNumber = toBigInt): void {
+export function decodeToValues(response: unknown, decode: Decoder = decodeValue): void {
   decodeAll(
     response,
     (holder, payload, field) => {
-      holder[field] = decodeValue(payload, parseNumber);
+      holder[field] = decode(payload);
       delete holder.payload;
     },
     (holder, field) =>
@@ -274,8 +298,11 @@ export function decodeToValues(response: unknown, parseNumber = toBigInt): void 
   );
 }
 
-/** Like `decodeToValues`, for readers of JSON. Bytes remain a payload, without compression. */
-export function decodeToJson(response: unknown): void {
+/**
+ * Like `decodeToValues`, for readers of JSON. Bytes remain a payload, without compression. With
+ * `keepsText`, a value becomes a RawJson if JavaScript would reorder its keys or rewrite its floats.
+ */
+export function decodeToJson(response: unknown, { keepsText = false } = {}): void {
   decodeAll(response, (holder, payload, field) => {
     if (isBytes(payload)) {
       const data = expand(payload).toString('base64');
@@ -283,10 +310,13 @@ export function decodeToJson(response: unknown): void {
       return;
     }
 
-    const value = decodeValue(payload, toRawNumber);
+    const text = toText(payload);
+    const value = parseText(text, toRawNumber);
     if (nestsDeeper(value, MAX_JSON_DEPTH))
       throw new InvalidPayloadError(`it nests deeper than ${MAX_JSON_DEPTH} levels`);
-    holder[field] = value;
+    // PERF: a single RawJson makes the whole response slower to write.
+    const needsText = keepsText && stringifyJson(value) !== text;
+    holder[field] = needsText ? new RawJson(compactJson(text)) : value;
     delete holder.payload;
   });
 }

@@ -32,6 +32,7 @@ from urllib.parse import quote, urlencode, urlsplit
 
 from .._errors import QuorateError
 from .._json import encode_json
+from ._payloads import with_payloads
 from ._connections import Connections
 from ._overlap import Copy, Overlap
 
@@ -454,7 +455,7 @@ class Managers:
 
 def encode_body(body: dict[str, Any]) -> bytes:
     try:
-        return encode_json(body)
+        return encode_json(with_payloads(body))
     except (TypeError, ValueError) as error:
         raise QuorateError(f"the request cannot be written as JSON: {error}", code="invalidRequest") from None
 

@@ -8,6 +8,7 @@ consumed the previous page, so a slow caller holds one page in memory.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -91,7 +92,7 @@ class StreamReader:
             step = item["step"]
             if item["type"] == "chunks":
                 self._steps_with_chunks.add(step)
-                for value in item["values"]:
+                for value in json.loads(item["json"]) if "json" in item else item["values"]:
                     yield ChunkEvent(step, value)
             elif step in self._steps_with_chunks:
                 self._steps_with_chunks.remove(step)

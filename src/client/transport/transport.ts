@@ -28,7 +28,7 @@ import type {
 } from '../../protocol/transport.js';
 import { type Clock, systemClock } from '../../shared/clock.js';
 import { hostNames } from '../../shared/host-names.js';
-import { decodeToValues } from '../../shared/payload.js';
+import { decodeToValues, decodeValue } from '../../shared/payload.js';
 import { parseDurationOption } from '../duration.js';
 import { LineQueue } from './line-queue.js';
 import { ConnectionPool, type PoolOptions, type Redirect, type Trust } from './pool.js';
@@ -63,7 +63,7 @@ export interface HttpTransportOptions {
    */
   readonly parseNumber?: NumberParser;
   /** @internal Replaces the payloads in a response. Default: by their values. */
-  readonly decodePayloads?: (response: unknown, parseNumber: NumberParser) => void;
+  readonly decodePayloads?: (response: unknown) => void;
   /** @internal Why a new connection to this base URL must not be used, or null. */
   readonly checkServer?: (address: string) => string | null;
   /** @internal The host and port to connect to in place of a base URL. */
@@ -345,7 +345,8 @@ export class HttpTransport implements Transport {
     const {
       parseNumber = toBigInt,
       maxResponseBytes = MAX_RESPONSE_BYTES,
-      decodePayloads = decodeToValues,
+      decodePayloads = (body) =>
+        decodeToValues(body, (payload) => decodeValue(payload, parseNumber)),
     } = this.#options;
     const label = `${outgoing.label} at ${address}`;
     const chunks: Buffer[] = [];
@@ -365,7 +366,7 @@ export class HttpTransport implements Transport {
         retryAfter: response.headers['retry-after'],
         hasServed: this.#servedAddresses.has(address),
       });
-      if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
+      if (result.kind === 'ok') decodePayloads(result.response);
       const isBusy = result.kind === 'ok' && response.headers[BUSY_HEADER] === '1';
       resolve(isBusy ? { ...result, isBusy } : result);
     });

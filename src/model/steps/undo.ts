@@ -6,6 +6,8 @@
 
 import type { AttemptResult, FinishedState, Task } from '../task.js';
 import { isJob } from '../tasks/kind.js';
+import type { HistoryHeader } from './stored-history.js';
+import { hasTaskRule } from './task-rules.js';
 
 /**
  * - running: The task is being undone.
@@ -44,6 +46,19 @@ export function isRepairable(result: Pick<AttemptResult, 'errors'> | null): bool
   return REPAIRABLE_CODES.has(error?.code) || isSchemaError;
 }
 
+/** The error of a result that cannot be stored. The name tells it from an application's own error. */
+export const INVALID_RESULT = { name: 'InvalidResultError', code: 'invalidValue' } as const;
+
+/** Like `isRepairable`. A handler whose result is invalid has done its work, which must stay. */
+export function awaitsRepair(
+  header: HistoryHeader,
+  result: Pick<AttemptResult, 'errors'> | null,
+): boolean {
+  const error = result?.errors[0];
+  const isInvalidResult = error?.name === INVALID_RESULT.name && error.code === INVALID_RESULT.code;
+  return isRepairable(result) || (isInvalidResult && hasTaskRule(header, 'exactValues'));
+}
+
 /** Whether the managers have decided to undo the task. From then on, it can no longer succeed. */
 export function hasUndoBegun({ status }: Pick<Task, 'status'>): boolean {
   const phase = status.history?.undo?.phase;
@@ -60,12 +75,12 @@ export function needsUndo(
   state: FinishedState,
   result: AttemptResult | null,
 ): boolean {
-  const undo = status.history?.undo;
-  if (undo?.phase !== 'declared' || undo.isForced || !isJob(options)) return false;
+  const { history } = status;
+  if (history?.undo?.phase !== 'declared' || history.undo.isForced || !isJob(options)) return false;
   if (state === 'succeeded') return false;
 
   const wasStopped = status.cancelRequested || status.undoReason !== null;
-  return wasStopped || !isRepairable(result);
+  return wasStopped || !awaitsRepair(history, result);
 }
 
 /** What users are told about the task's undoing, or null if there is nothing to tell. */

@@ -7,18 +7,22 @@
  *
  * - Reading puts the long numbers in quotes, parses the text again, and keeps their digits.
  * - Writing lets JSON.stringify write placeholders, and replaces those by the digits.
+ *
+ * An integer beyond 2 ** 53 is a bigint if it is written in digits, and a double if it is written
+ * with an exponent. So both arrive with their value, and Python gets an `int` or a `float`.
  */
+import { findClosingQuote } from './json-text.js';
 
 /**
- * Counts how often any RawNumber has been serialized. If the count rises during JSON.stringify,
- * `stringifyJson` knows that the value contains a RawNumber.
+ * Counts how often any RawJson has been serialized. If the count rises during JSON.stringify,
+ * `stringifyJson` knows that the value contains a RawJson.
  */
 let rawTextsWritten = 0;
-/** Set while `stringifyJson` runs, so that `RawNumber.toJSON` can skip parsing its text. */
+/** Set while `stringifyJson` runs, so that `RawJson.toJSON` can skip parsing its text. */
 let isWritingRawTexts = false;
 
-/** The original text of a number that a double cannot hold exactly, such as 9007199254740993. */
-export class RawNumber {
+/** A valid JSON text without line breaks, which `stringifyJson` writes as it is. */
+export class RawJson {
   readonly text: string;
 
   constructor(text: string) {
@@ -32,12 +36,28 @@ export class RawNumber {
   }
 }
 
+/** The original text of a number that a double would change, such as 9007199254740993. */
+export class RawNumber extends RawJson {}
+
+/** A RawJson whose sender has parsed it already, so that a check need not parse it again. */
+export class ParsedJson extends RawJson {
+  readonly value: unknown;
+
+  constructor(text: string, value: unknown) {
+    super(text);
+    this.value = value;
+  }
+}
+
 /** Converts the text of a number that a double would change. */
 export type NumberParser = (text: string) => unknown;
 /** For code that passes values on. */
 export const toRawNumber: NumberParser = (text) => new RawNumber(text);
 /** For applications: a bigint for an integer, otherwise the nearest double. */
 export const toBigInt: NumberParser = (text) => (INTEGER.test(text) ? BigInt(text) : Number(text));
+/** The rule of 0.13.0: an integer is a double if that double is printed with the same digits. */
+export const toPrintedNumber: NumberParser = (text) =>
+  String(Number(text)) === text ? Number(text) : toBigInt(text);
 
 const INTEGER = /^-?\d+$/;
 /**
@@ -45,8 +65,8 @@ const INTEGER = /^-?\d+$/;
  * characters are spelled out.
  */
 const MANY_DIGITS = /\d[\d.][\d.][\d.][\d.][\d.][\d.][\d.][\d.]{8}/g;
-/** An exponent with three or more digits, unless what follows shows that it is part of a string. */
-const LONG_EXPONENT = /[eE][+-]?\d\d\d+(?![\w"-])/g;
+/** An exponent with two or more digits, unless what follows shows that it is part of a string. */
+const LONG_EXPONENT = /[eE][+-]?\d\d+(?![\w"-])/g;
 const NUMBER_CHARACTERS = '0123456789.eE+-';
 const WHITESPACE = ' \n\r\t';
 /** Deeper values are rejected by every caller. */
@@ -59,6 +79,9 @@ const MAX_DEPTH = 256;
  */
 const hasLongNumber = (text: string): boolean =>
   matchesAtNumberPosition(MANY_DIGITS, text) || matchesAtNumberPosition(LONG_EXPONENT, text);
+
+/** Whether compact JSON may contain an integer of 16 or more digits. */
+export const hasLongInteger = (text: string): boolean => /(?:^|[[,:])-?\d{16}/.test(text);
 
 /**
  * Whether `pattern` matches in a place where JSON could have a number. PERF: hashes and ids in
@@ -163,12 +186,16 @@ function wouldChange(text: string): boolean {
   if (!hasLongNumber(text)) return false;
   const number = Number(text);
   if (!Number.isFinite(number)) return false;
-  const written = String(number);
-  if (written === text) return false;
+  // The text of a large integer says whether the integer is a bigint or a double.
+  if (isLargeDouble(number) || (INTEGER.test(text) && !Number.isSafeInteger(number))) return true;
 
-  // An integer must keep its exact text. Any other number only has to keep its digits.
-  return INTEGER.test(text) || toDigits(written) !== toDigits(text);
+  const written = String(number);
+  return written !== text && toDigits(written) !== toDigits(text);
 }
+
+/** Whether JavaScript prints the double like a bigint. From 1e21 on, it prints an exponent. */
+const isLargeDouble = (value: unknown): value is number =>
+  typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < 1e21;
 
 /** The significant digits of a number, such as `125` for `0.01250e3`. */
 const toDigits = (number: string): string =>
@@ -198,12 +225,6 @@ function replaceNumbers(text: string, replace: (number: string) => string | null
   return result + text.slice(copied);
 }
 
-function findClosingQuote(text: string, from: number): number {
-  let index = from;
-  while (text[index] !== '"') index += text[index] === '\\' ? 2 : 1;
-  return index;
-}
-
 /**
  * Stands for an exact number in the output of JSON.stringify. If the data contains this very
  * number, it is treated as an exact number too, so that the placeholders stay in order.
@@ -211,7 +232,7 @@ function findClosingQuote(text: string, from: number): number {
 const PLACEHOLDER = Number.MIN_VALUE;
 
 /**
- * Like JSON.stringify, but writes a RawNumber exactly, and also a bigint beyond the safe integers.
+ * Like JSON.stringify, but writes a RawJson exactly, and also a bigint beyond the safe integers.
  * A smaller bigint throws as usual, because it would be read as a number. `convert` can replace
  * each part of the value before that part is written.
  */
@@ -227,11 +248,23 @@ export function stringifyJson(value: unknown, indent?: number, convert?: Convert
 
 type Converter = (part: unknown) => unknown;
 
+/** Like `stringifyJson`, for a user's value, whose large doubles must not arrive as bigints. */
+export function stringifyPayload(value: unknown, convert?: Converter): string {
+  const text = stringifyJson(value, undefined, convert);
+  if (value instanceof RawJson || !hasLongInteger(text)) return text;
+
+  return stringifyJson(value, undefined, (given) => {
+    const part = convert ? convert(given) : given;
+    return isLargeDouble(part) ? new RawNumber(part.toExponential()) : part;
+  });
+}
+
 function stringifyExactly(value: unknown, indent?: number, convert?: Converter): string {
   const before = rawTextsWritten;
   try {
-    const text = JSON.stringify(value, convert && ((_, part) => convert(part)), indent);
-    if (rawTextsWritten === before) return text;
+    // PERF: a converter is slow in any case, so it goes straight to the second pass.
+    const text = convert ? null : JSON.stringify(value, null, indent);
+    if (text !== null && rawTextsWritten === before) return text;
   } catch {
     // Perhaps a bigint. Any other error is thrown again below.
   }
@@ -241,21 +274,24 @@ function stringifyExactly(value: unknown, indent?: number, convert?: Converter):
   const texts: string[] = [];
   function toPlaceholder(this: Record<string, unknown>, key: string, item: unknown): unknown {
     const original = this[key];
-    if (original instanceof RawNumber) texts.push(original.text);
-    else if (item === PLACEHOLDER || isLargeBigInt(item)) texts.push(String(item));
-    else return convert ? convert(item) : item;
+    const converted = convert ? convert(item) : item;
+    const part = original instanceof RawJson ? original : converted;
+    if (part instanceof RawJson) texts.push(part.text);
+    else if (part === PLACEHOLDER || isLargeBigInt(part)) texts.push(String(part));
+    else return part;
     return PLACEHOLDER;
   }
 
   let index = 0;
   const withPlaceholders = JSON.stringify(value, toPlaceholder, indent);
+  if (texts.length === 0) return withPlaceholders;
   return replaceNumbers(withPlaceholders, (number) => {
     if (Number(number) !== PLACEHOLDER) return null;
     return texts[index++] ?? null;
   });
 }
 
-const isLargeBigInt = (value: unknown): boolean =>
+export const isLargeBigInt = (value: unknown): boolean =>
   typeof value === 'bigint' &&
   Number.isFinite(Number(value)) &&
   !Number.isSafeInteger(Number(value));

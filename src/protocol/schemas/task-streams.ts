@@ -19,6 +19,12 @@ const StreamItemSchema = Type.Object({
     description: 'The name of the step, or `(handler)` in a handler without steps',
   }),
   values: Type.Array(Type.Unknown()),
+  json: Type.Optional(
+    Type.String({
+      description:
+        'The JSON text of `values` as they were emitted. It is set only if `values` differs from it, as with a 64-bit integer or a float such as 1.0',
+    }),
+  ),
 });
 
 export const StreamPageSchema = Type.Object({

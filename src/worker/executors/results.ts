@@ -9,7 +9,7 @@ import { toVariableText } from '../../model/workflow-parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import { decodeToJson, decodeToValues } from '../../shared/payload.js';
+import { type Decoder, decodeToJson, decodeToValues } from '../../shared/payload.js';
 import { readProperty } from './describe-thrown.js';
 import { codedError } from './errors.js';
 import type { ExecutorHooks, ResultReader } from './executor.js';
@@ -20,16 +20,18 @@ export const RESULTS_FILE = 'quorate-results.ndjson';
 
 export async function* streamResults<Value>(
   read: ResultReader | undefined,
+  decode?: Decoder,
 ): AsyncGenerator<DependencyResult<Value>, void, undefined> {
-  for await (const page of readPages(read, decodeToValues))
+  for await (const page of readPages(read, (encoded) => decodeToValues(encoded, decode)))
     yield* page as DependencyResult<Value>[];
 }
 
 export async function collectResults<Value>(
   read: ResultReader | undefined,
+  decode?: Decoder,
 ): Promise<DependencyResult<Value>[]> {
   const results: DependencyResult<Value>[] = [];
-  for await (const page of readPages(read, decodeToValues))
+  for await (const page of readPages(read, (encoded) => decodeToValues(encoded, decode)))
     results.push(...(page as DependencyResult<Value>[]));
   return results;
 }

@@ -3,7 +3,7 @@ import { closeSync, constants, fstatSync, lstatSync, openSync, readSync } from '
 import { join } from 'node:path';
 import { type Json, MAX_JSON_DEPTH } from '../../model/task.js';
 import { compressedBytes } from '../../model/tasks/payload-size.js';
-import { parsePayload, stringifyJson, toBigInt } from '../../model/util/json-numbers.js';
+import { compactJson } from '../../model/util/json-text.js';
 import { encodeText } from '../../shared/payload.js';
 import {
   type AttemptResult,
@@ -72,9 +72,11 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   if (typeof file === 'string') return invalid(file);
   if (file.length === 0) return createOutcome('succeeded', fields);
 
+  let written: string;
   let value: Json;
   try {
-    value = parsePayload(new TextDecoder('utf-8', { fatal: true }).decode(file), toBigInt) as Json;
+    written = new TextDecoder('utf-8', { fatal: true }).decode(file);
+    value = JSON.parse(written) as Json;
   } catch {
     // The parser's message quotes a part of the text, which may be a part of a secret.
     return invalid('is not one JSON value in UTF-8: write one such as {"version":"1.2"}');
@@ -82,13 +84,7 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   if (!isStorable(value, MAX_JSON_DEPTH))
     return invalid(`nests deeper than ${MAX_JSON_DEPTH} levels, or has a number like 1e999`);
 
-  // Check the size again. The text can grow, because 1e20 is written out with all its digits.
-  const text = stringifyJson(value);
-  const bytes = Buffer.byteLength(text);
-  const problem = checkValueSize(bytes);
-  if (problem !== null) return invalid(problem);
-
-  const payload = encodeText(text);
+  const payload = encodeText(compactJson(written));
   return createOutcome('succeeded', { ...fields, payload }, compressedBytes(payload));
 }
 

@@ -33,6 +33,8 @@ import { program, serving } from '../../support/services/definitions.js';
 
 /** The rules that `apply` never reads, each with the test of the code that does read it. */
 export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
+  // `apply` reads this rule only from a history's `rulesVersion`, which `taskRules` gates.
+  exactValues: 'test/integration/cluster/task-rules.test.ts',
   irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',
   queueControlGrants: 'test/integration/manager/access/queue-control.test.ts',

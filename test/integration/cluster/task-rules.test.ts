@@ -1,6 +1,7 @@
 /** A task keeps the rules under which its history began, and avoids workers that lack them. */
 import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js';
 import { acceptRulesVersion, chooseRulesVersion } from '../../../src/model/steps/task-rules.js';
+import { getUndoState, INVALID_RESULT } from '../../../src/model/steps/undo.js';
 import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../src/model/versions.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { item, submit } from '../../support/cluster/replicas.js';
@@ -87,4 +88,20 @@ t.test('only a task with the new rules waits for a new worker', async (t) => {
   cluster.end('b', 'succeeded').end('c', 'succeeded');
   register('0.14.0');
   t.same(cluster.place(), { a: 'other' });
+});
+
+t.test('an invalid result starts no undoing, but only under the new rules', async (t) => {
+  const fail = (cluster: RetryStory, worker: object) => {
+    cluster.start('a').write('a', [{ kind: 'undoable', name: 'charge' }], worker);
+    const errors = [{ ...INVALID_RESULT, message: 'value.total is NaN' }];
+    cluster.report('a', 'failed', { error: 'invalidValue', errors, nonRetryable: true });
+    return getUndoState(cluster.task('a'));
+  };
+  const old = new RetryStory();
+  for (const { state } of [old.leader, old.follower, old.restarted])
+    state.version = OLDEST_PEER_VERSION;
+
+  t.equal(fail(new RetryStory(), NEW_WORKER), 'outstanding');
+  t.equal(fail(new RetryStory(), {}), 'running', 'a task of an old worker');
+  t.equal(fail(old, NEW_WORKER), 'running', 'under version 10');
 });

@@ -25,7 +25,7 @@ t.test('inputs and results keep their values', NEEDS_PYTHON, async (t) => {
 
   const bytes = Uint8Array.from({ length: 1 << 20 }, (_, index) => index);
   t.equal(Buffer.compare((await value(bytes, 'echo')) as Uint8Array, bytes), 0);
-  for (const input of [null, false, new Uint8Array(), { bytes: 'é😀\n\ud800', id: 2n ** 63n + 1n }])
+  for (const input of [null, false, Buffer.alloc(0), { bytes: 'é😀\n\ud800', id: 2n ** 63n + 1n }])
     t.same(await value(input, 'echo'), input);
 
   t.same(

@@ -1,4 +1,5 @@
 import { RUN_OPTIONS } from '../../../src/model/task.js';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import type { Logger } from '../../../src/shared/logger.js';
 import {
@@ -21,6 +22,7 @@ export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => (
   run: { type: 'handler', name: 'h', input: null },
   ...RUN_OPTIONS,
   stopTimeout: 100,
+  rulesVersion: getNewestVersion(VERSIONS),
 });
 
 export const handler = (name: string, input: unknown = null): Assignment['run'] => ({

@@ -186,13 +186,27 @@ declare const stepContext: HandlerContext;
 const store = <Value>() => stepContext.step('store', () => ({}) as Value);
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 type Becomes<Value, Stored> = Same<Awaited<ReturnType<typeof store<Value>>>, Stored>;
-true satisfies Becomes<Date[], string[]>;
-true satisfies Becomes<readonly Date[], readonly string[]>;
-true satisfies Becomes<readonly Date[], string[]>; // TS1360
+declare class Row { at: Date; save(): void }
+type Stored = { at: Date };
+type BuiltIns = { a: Date; b: bigint; c: undefined; d: Buffer; e: URL; f: RegExp; g: Error; h: Float32Array };
+true satisfies Becomes<BuiltIns, BuiltIns>;
+true satisfies Becomes<void, void>;
+true satisfies Becomes<Map<string, Set<Row>>, Map<string, Set<Stored>>>;
+true satisfies Becomes<{ secret: string; toJSON(): Stored }, Stored>;
+true satisfies Becomes<Row[], Stored[]>;
+true satisfies Becomes<readonly Row[], readonly Stored[]>;
+true satisfies Becomes<readonly Row[], Stored[]>; // TS1360
 true satisfies Becomes<[], []>;
-true satisfies Becomes<readonly [Date, 1], readonly [string, 1]>;
-true satisfies Becomes<[Date, ...number[]], [string, ...number[]]>;
-true satisfies Becomes<[...number[], Date], [...number[], string]>;
+true satisfies Becomes<readonly [Row, 1], readonly [Stored, 1]>;
+true satisfies Becomes<[Row, ...number[]], [Stored, ...number[]]>;
+true satisfies Becomes<[...number[], Row], [...number[], Stored]>;
+export const idText: string = await store<{ toJSON(): string }>(); // TS2322
+await stepContext.step('empty', () => {}, { undo: (value) => value satisfies null | undefined });
+
+const senders = defineHandlers({ bytes: () => new Uint8Array(), dates: () => [new Date(), 1] as const });
+const reader = new QuorateClient<typeof senders>({ managers: [] });
+export const bytes: Buffer = await reader.run('bytes');
+export const dates: readonly [string, 1] = await reader.run('dates');
 
 const wrapped = withMiddleware((_, { headers }, next) => next({ tenant: headers['tenant'] ?? '' }))
   .use(async (_, { tenant }, next) => await next({ size: tenant.length }))
@@ -204,7 +218,7 @@ const wrapped = withMiddleware((_, { headers }, next) => next({ tenant: headers[
 const through = new QuorateClient({ managers: [], handlers: wrapped });
 export const results: [number, string] = [await through.run('plain', 1), await through.run('checked', '')];
 await through.run('checked', 1); // TS2345
-withMiddleware(async (_, __, next) => { await next(); }); // TS2345
+withMiddleware(async (_, __, next) => { await next(); });
 defineHandlers({ bad: 7 }); // TS2322
 defineHandlers({ bad: { input: 7, run: () => {} } }); // TS2322
 `;

@@ -15,7 +15,7 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { AbortedStepsChoice, HistoryEntry } from '../../../model/steps/history.js';
 import type { HistoryHeader } from '../../../model/steps/stored-history.js';
-import { hasIrreversibleWork, hasUndoBegun, isRepairable } from '../../../model/steps/undo.js';
+import { awaitsRepair, hasIrreversibleWork, hasUndoBegun } from '../../../model/steps/undo.js';
 import type { Task } from '../../../model/task.js';
 import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/steps/history.js';
@@ -115,7 +115,7 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
   const { history: header, state, result } = task.status;
   if (header === null || depth > MAX_CHECKED_DEPTH) return null;
 
-  const mayBeReplayed = result?.nonRetryable === true && !isRepairable(result);
+  const mayBeReplayed = result?.nonRetryable === true && !awaitsRepair(header, result);
   const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 

@@ -62,7 +62,7 @@ export class Replies {
   /** Replaces payloads by JSON. Waits for its turn, as many responses can be ready at once. */
   async decode(response: unknown, workClass: WorkClass): Promise<void> {
     await this.#work.resume(workClass);
-    decodeToJson(response);
+    decodeToJson(response, { keepsText: true });
   }
 
   /** Sends what `result` resolves to as JSON, or its rejection as a problem. */

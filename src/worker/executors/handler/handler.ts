@@ -36,7 +36,7 @@ import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../shared/clock.js';
 import { defer } from '../../../shared/deferred.js';
 import type { Logger } from '../../../shared/logger.js';
-import { decodeValue } from '../../../shared/payload.js';
+import type { Decoder } from '../../../shared/payload.js';
 import {
   type AttemptResources,
   listVolumePaths,
@@ -66,6 +66,7 @@ import {
 } from '../executor.js';
 import { collectResults, requireKept, streamResults } from '../results.js';
 import { SecretMask } from '../secret-mask.js';
+import { getDecoder, hasExactValues } from '../value-rule.js';
 import { abortAndWatch, peekReason } from './abort.js';
 import { type BatchSettings, getBatchSize } from './batches/batched.js';
 import { Batcher } from './batches/batcher.js';
@@ -75,8 +76,10 @@ import { SingleCalls } from './batches/single-calls.js';
 import { ATTEMPT, type CodeOwner, runAs } from './current-attempt.js';
 import { checkHandlers } from './describe.js';
 import { GracePeriod } from './grace-period.js';
+import { isThenable } from './json-loss.js';
 import {
   applyMiddleware,
+  DROPS_RESULT,
   getMiddleware,
   NEXT_SETTLED,
   ON_SUSPENDED,
@@ -106,8 +109,8 @@ import { isSuspension } from './steps/unsettled-calls.js';
 
 /**
  * Defines the handlers of a worker, by name. Each handler is a function, or an object
- * `{ input, run }` with a schema that checks the input first. A handler returns a JSON value or a
- * Uint8Array, or a promise of either. `undefined` counts as null.
+ * `{ input, run }` with a schema that checks the input first. A handler returns a JSON value or
+ * bytes, or a promise of either. `undefined` counts as null.
  */
 export function defineHandlers<Schemas, H>(
   handlers: H & { readonly [Name in keyof Schemas]: Handler | HandlerWithSchema<Schemas[Name]> },
@@ -159,6 +162,8 @@ export function createHandlerExecutor(options: {
    * forward their calls to another process, and so are never the cause of a block.
    */
   readonly maxBlockMs: number | null;
+  /** How the handlers get their values. By default, they get JavaScript values. */
+  readonly getDecoder?: typeof getDecoder;
 }): Executor {
   checkHandlers(options.handlers);
   const handlers = new Map(
@@ -196,9 +201,10 @@ export function createHandlerExecutor(options: {
         );
       }
 
+      const decode = (options.getDecoder ?? getDecoder)(assignment);
       let { input } = assignment.run;
       try {
-        if (assignment.run.payload !== undefined) input = decodeValue(assignment.run.payload);
+        if (assignment.run.payload !== undefined) input = decode(assignment.run.payload);
       } catch (error) {
         const message = `the input cannot be read: ${(error as Error).message}`;
         return finishedAttempt(codedFailure('invalidPayload', message, { nonRetryable: true }));
@@ -245,6 +251,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #maxBlockMs: number | null;
+  readonly #decode: Decoder;
   /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
   #timeoutAt: number;
   #wasHandlerCalled = false;
@@ -295,6 +302,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#maxBlockMs = options.maxBlockMs;
+    this.#decode = (options.getDecoder ?? getDecoder)(assignment);
     this.#timeoutAt = options.clock.nowMs() + (assignment.timeout || Number.POSITIVE_INFINITY);
     this.#handler = handler;
 
@@ -312,7 +320,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         // After `continueAsNew`, the input of that call replaces the task's own.
         const { continuedWith } = this.#getSteps(history, pacer);
         if (this.#stopReason === null)
-          this.#run(continuedWith === null ? input : decodeValue(continuedWith));
+          this.#run(continuedWith === null ? input : this.#decode(continuedWith));
         else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
       })
       .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
@@ -453,8 +461,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       workflowMember: this.#assignment.member ?? null,
       parameters: this.#assignment.parameters ?? EMPTY_MAP,
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
-      results: read === undefined ? noResults : () => collectResults(read),
-      streamResults: read === undefined ? streamNoResults : () => streamResults(read),
+      results: read === undefined ? noResults : () => collectResults(read, this.#decode),
+      streamResults: read === undefined ? streamNoResults : () => streamResults(read, this.#decode),
       step: (name, body, options) => this.#step(name, body, options as never) as never,
       sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
       waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
@@ -491,6 +499,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       this.#steps?.abandonCalls();
       return undefined;
     };
+    context[DROPS_RESULT] = !hasExactValues(this.#assignment);
     context[ON_SUSPENDED] = (listener) => {
       this.#onSuspended = listener;
     };
@@ -537,6 +546,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       secrets: this.#resources.secrets,
       clock: this.#clock,
       errorClasses: this.#handler.errors,
+      decode: this.#decode,
       getSignal: (isCancellable) => this.getSignal(isCancellable),
       hasNoticedStop: () => this.#noticedStop,
       onCancel: (error) => {
@@ -748,7 +758,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #toOutcome(end: RunEnd): ExecutionOutcome {
     if (end.type === 'returned')
-      return this.#isReturnValueTrusted ? valueToOutcome(end.value) : this.#stoppedOutcome();
+      return this.#isReturnValueTrusted
+        ? valueToOutcome(end.value, this.#assignment, this.#resources.secrets)
+        : this.#stoppedOutcome();
     if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
     if (end.type === 'suspended') return { ...createOutcome('released', {}), suspend: end.request };
 
@@ -799,8 +811,3 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
  */
 const canWaitForBatch = (reason: StopReason): boolean =>
   reason === 'cancelled' || reason === 'timeout' || reason === 'deadline' || reason === 'preempted';
-
-const isThenable = (value: unknown): value is PromiseLike<unknown> =>
-  value !== null &&
-  typeof value === 'object' &&
-  typeof (value as { readonly then?: unknown }).then === 'function';

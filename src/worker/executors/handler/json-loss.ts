@@ -28,7 +28,12 @@ const isIterator = (part: unknown): boolean =>
   typeof part.next === 'function' &&
   Object.values(part).every((field) => typeof field === 'function');
 
-/** Throws a TypeError if JSON would lose a part of `value`. `matters` can excuse some losses. */
+export const isThenable = (value: unknown): value is PromiseLike<unknown> =>
+  value !== null &&
+  typeof value === 'object' &&
+  typeof (value as { readonly then?: unknown }).then === 'function';
+
+/** The check of a task without exact values. Throws a TypeError if JSON would lose a part of `value`. `matters` can excuse some losses. */
 export function checkJsonLoss(value: unknown, matters: Filter = () => true): void {
   const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH, matters);
   if (loss !== null) throw toLossError(loss);

@@ -6,6 +6,7 @@ import type {
   Handlers,
   OutputOf,
 } from '../../../protocol/handlers.js';
+import { defer } from '../../../shared/deferred.js';
 import { checkHandlers } from './describe.js';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
@@ -16,8 +17,9 @@ export interface MiddlewareResult<Added> {
 
 /**
  * A function that wraps each attempt of a handler, including the check of the input. Call `next` to
- * run the remaining middleware and the handler, and return its result. `next` adds the fields of
- * `added` to the context, and resolves or rejects as the handler does.
+ * run the remaining middleware and the handler. `next` adds the fields of `added` to the context, and
+ * resolves or rejects as the handler does. What the middleware returns becomes the result. If it
+ * returns `undefined`, the handler's result counts.
  *
  * If the task is suspended, `next` rejects with a `SuspendedError`, and catching that error has no
  * effect on the task. The same is true of other errors that end a handler at a step, such as
@@ -27,7 +29,10 @@ export type Middleware<Added extends object = object, Context = HandlerContext> 
   input: unknown,
   context: Context,
   next: <Fields extends object = object>(added?: Fields) => Promise<MiddlewareResult<Fields>>,
-) => Promise<MiddlewareResult<Added>>;
+) =>
+  | Promise<MiddlewareResult<Added>>
+  | Promise<MiddlewareResult<Added> | undefined>
+  | Promise<void>;
 
 /** Middleware for a set of handlers. The first is the outermost. */
 export interface MiddlewareChain<Context> {
@@ -87,6 +92,7 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
 /** Global, like MIDDLEWARE. */
 export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
 export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
+export const DROPS_RESULT = Symbol.for('quorate.dropsResult');
 /**
  * A suspended handler may never settle, so its middleware gets a SuspendedError from `next`
  * instead.
@@ -102,6 +108,8 @@ export interface Suspendable {
     listener: (error: unknown) => void,
     settled: Promise<unknown>,
   ) => Promise<never> | undefined;
+  /** In a task without exact values, the `undefined` of a middleware replaces the result. */
+  [DROPS_RESULT]: boolean;
 }
 
 /** Wraps a handler in a chain of middleware, of which the first is the outermost. */
@@ -114,13 +122,33 @@ export function applyMiddleware(chain: readonly Middleware[], handler: Handler):
 function wrapOnce(middleware: Middleware, inner: Handler): Handler {
   return (input, context) => {
     const attempt = context as Partial<Suspendable>;
-    const next = (added?: object) =>
-      new Promise<never>((resolve, reject) => {
-        attempt[ON_SUSPENDED]?.(reject);
-        const result = inner(input, added === undefined ? context : { ...context, ...added });
-        const settled = Promise.resolve(result as never);
-        settled.finally(() => attempt[NEXT_SETTLED]?.(reject, settled)).then(resolve, reject);
-      });
-    return middleware(input, context, next);
+    /** The latest call of `next`. A middleware that catches its error has no result to pass on. */
+    let latest: { readonly result: Promise<never>; hasFailed: boolean } | undefined;
+
+    const next = (added?: object) => {
+      const { promise: result, resolve, reject } = defer<never>();
+      const call = { result, hasFailed: false };
+      latest = call;
+      const fail = (error: unknown): void => {
+        call.hasFailed = true;
+        reject(error);
+      };
+
+      try {
+        attempt[ON_SUSPENDED]?.(fail);
+        const returned = inner(input, added === undefined ? context : { ...context, ...added });
+        const settled = Promise.resolve(returned as never);
+        settled.finally(() => attempt[NEXT_SETTLED]?.(fail, settled)).then(resolve, fail);
+      } catch (error) {
+        fail(error);
+      }
+      return result;
+    };
+
+    const returned: Promise<unknown> = middleware(input, context, next);
+    if (attempt[DROPS_RESULT]) return returned;
+    return Promise.resolve(returned).then((value) =>
+      value !== undefined || latest?.hasFailed ? value : latest?.result,
+    );
   };
 }

@@ -1,5 +1,5 @@
-import { findNonJson } from '../../../client/tasks/check-input.js';
-import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/task.js';
+import { explainNonJson } from '../../../client/tasks/check-input.js';
+import { MAX_PROGRESS_BYTES } from '../../../model/task.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import { codedError } from '../errors.js';
 import type { ExecutorHooks } from '../executor.js';
@@ -28,11 +28,9 @@ export function reportProgress(
 
 /** Returns a copy, because the handler can still change its value. Throws `invalidProgress`. */
 function toProgressData(value: unknown, secrets: AttemptResources['secrets']): unknown {
-  const found = findNonJson(value, MAX_JSON_DEPTH);
-  if (found !== null)
-    throw invalidProgress(
-      `value${found.path.slice(0, 120)} is ${found.kind}. Convert it to a string, number, array or plain object`,
-    );
+  // Only people read a progress, so a lost getter must not fail the task.
+  const problem = explainNonJson('value', value, { isLoose: true });
+  if (problem !== null) throw invalidProgress(problem);
 
   const text = JSON.stringify(value);
   const bytes = Buffer.byteLength(text);

@@ -1,8 +1,11 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
 import { types } from 'node:util';
+import { INVALID_RESULT } from '../../../model/steps/undo.js';
 import { MAX_JSON_DEPTH } from '../../../model/task.js';
 import { compressedBytes } from '../../../model/tasks/payload-size.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { encodeValue, isBytes, nestsDeeper } from '../../../shared/payload.js';
+import type { AttemptResources } from '../../resources/attempt-resources.js';
 import {
   codedFailure,
   createOutcome,
@@ -10,18 +13,25 @@ import {
   MAX_VALUE_BYTES,
   safeString,
 } from '../executor.js';
+import { SecretMask } from '../secret-mask.js';
+import { hasExactValues } from '../value-rule.js';
 import { checkJsonLoss, isCollection } from './json-loss.js';
+import { toResultJson } from './result-json.js';
 
-/** The failure for a result that cannot be stored. The work is done, so the task is not retried. */
-const invalidResult = (message: string): ExecutionOutcome =>
-  codedFailure('invalidValue', message, { nonRetryable: true });
-
-export function valueToOutcome(value: unknown): ExecutionOutcome {
+export function valueToOutcome(
+  value: unknown,
+  assignment: Assignment,
+  secrets: AttemptResources['secrets'],
+): ExecutionOutcome {
   if (value === undefined || value === null) return createOutcome('succeeded', {});
+  const isExact = hasExactValues(assignment);
+  const invalidResult = (message: string) => toInvalidResult(message, isExact);
 
   let encoded: ReturnType<typeof encodeValue>;
   try {
-    encoded = encodeResult(value);
+    encoded = isExact
+      ? encodeValue(toResultJson(value, () => new SecretMask(secrets)))
+      : encodeLoosely(value);
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
@@ -42,7 +52,15 @@ export function valueToOutcome(value: unknown): ExecutionOutcome {
   return createOutcome('succeeded', { payload: encoded }, compressedBytes(encoded));
 }
 
-function encodeResult(value: unknown): ReturnType<typeof encodeValue> {
+/** The failure for a result that cannot be stored. The work is done, so the task is not retried. */
+function toInvalidResult(message: string, isExact: boolean): ExecutionOutcome {
+  const outcome = codedFailure(INVALID_RESULT.code, message, { nonRetryable: true });
+  if (!isExact) return outcome;
+  return { ...outcome, result: { ...outcome.result, errors: [{ ...INVALID_RESULT, message }] } };
+}
+
+/** For a task without exact values. */
+function encodeLoosely(value: unknown): ReturnType<typeof encodeValue> {
   const encoded = encodeValue(value);
 
   let hasEmptyTypedArray = false;

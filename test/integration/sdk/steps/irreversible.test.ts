@@ -103,11 +103,11 @@ t.test('the step counts even if its value cannot be stored', async (t) => {
   const { submit, work, stateAfter, getError } = await startSaga(t);
   await submit(async (_, context) => {
     await work(context, 'charge');
-    await context.step('ship', () => new Map([[1, 2]]), IRREVERSIBLE);
+    await context.step('ship', () => [1, 2].values(), IRREVERSIBLE);
   });
 
   t.same(await stateAfter('1m'), ['failed', undefined]);
-  t.match(await getError(), containing('Map'));
+  t.match(await getError(), containing('iterator'));
 });
 
 t.test('after a lost worker and a cancel, the step runs again to learn its outcome', async (t) => {

@@ -146,7 +146,7 @@ t.test('every run gets the same copy of an error, without credentials', async (t
 
   const { log, submit, outcomeAfter } = await start(t);
   await submit({
-    errors: [PaymentError],
+    errors: [PaymentError, CardError],
     async run(_, { step, sleep }) {
       const [card, many, late, ...rest] = await Promise.all(
         thrown.map((error, index) => step(`s${index}`, raise(error), ONCE).catch((copy) => copy)),
@@ -165,8 +165,7 @@ t.test('every run gets the same copy of an error, without credentials', async (t
 
   t.equal(await outcomeAfter('1m'), null);
   const expected = [
-    // Only PaymentError is listed in the handler's `errors`, so the copy loses its subclass.
-    { isPaymentError: true, isCardError: false },
+    { isPaymentError: true, isCardError: true },
     { isCauseTypeError: true },
     { nonRetryable: true, reason: 'funds', response: { status: 402, headers: { age: '1' } } },
     { isFirstRangeError: true, second: 2 },
@@ -180,7 +179,7 @@ t.test('every run gets the same copy of an error, without credentials', async (t
 
 t.test('a handler cannot catch a call that is not valid', async (t) => {
   const calls: Record<string, Handler> = {
-    set: (_, { step }) => step('a', () => ({ ids: [new Set()] })),
+    iterator: (_, { step }) => step('a', () => ({ ids: [new Set().values()] })),
     nan: (_, { setCheckpoint }) => setCheckpoint('a', Number.NaN),
     duration: (_, { sleep }) => sleep('a', 'soon'),
     policy: (_, { step }) => step('a', () => 1, { maxAttempts: 0 }),
@@ -201,7 +200,7 @@ t.test('a handler cannot catch a call that is not valid', async (t) => {
   await cluster.advance(0);
   // No handler sees the real error. A `step` rejects only because its run has ended, and the other
   // calls never settle.
-  t.same(log, ['set SuspendedError', 'policy SuspendedError', 'inBody SuspendedError']);
+  t.same(log, ['iterator SuspendedError', 'policy SuspendedError', 'inBody SuspendedError']);
 });
 
 t.test('checkpoints replay between steps, and are a cursor inside one', async (t) => {
@@ -460,8 +459,8 @@ t.test('a step with one attempt continues after a postponement', async (t) => {
 
 t.test('a step with one attempt still runs if its attempt ends before its body', async (t) => {
   const { client, log, effect, submit, outcomeAfter } = await start(t);
-  // A Map cannot be stored, which ends the attempt while the start of the second step is written.
-  const values = [new Map([[1, 2]])];
+  // An iterator cannot be stored, which ends the attempt while the start of the second step is written.
+  const values = [[1, 2].values()];
   await submit(async (_, { step }) => {
     await Promise.all([step('first', () => values.pop()), step('once', effect('once'), ONCE)]);
     return 'done';

@@ -59,7 +59,7 @@ interface RunEnd {
 const RUN_ENDS: Record<string, RunEnd> = {
   backoff: { body: fail },
   postponed: { body: raise(new PostponeError('1h')) },
-  invalid: { body: () => new Map() },
+  invalid: { body: () => [].values() },
   returned: { body: () => 1, returnsEarly: true },
   timeout: { options: { timeout: '5s' } },
   loss: { interrupt: ({ cluster }) => cluster.loseWorker() },

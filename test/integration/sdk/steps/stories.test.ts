@@ -260,9 +260,9 @@ t.test('an input that had to be in the future is still valid after the sleep', a
   t.equal(await story.outcomeAfter('3h'), START + 3_600_000);
 });
 
-t.test('a Map fails the task, and does not become an empty object', async (t) => {
+t.test('an iterator fails the task, and does not become an empty object', async (t) => {
   const story: Story = await start(t, (_, { step }) =>
-    step('prices', () => ({ byName: new Map([[story.effect('read')(), 1]]) })).catch(
+    step('prices', () => ({ byName: new Map([[story.effect('read')(), 1]]).keys() })).catch(
       () => 'caught',
     ),
   );

@@ -618,11 +618,11 @@ t.test("the type of an undo's argument follows its step", async (t) => {
   const check = ({ step, runChildren }: HandlerContext) => [
     step('a', async () => ({ at: new Date() }), {
       undo: (value) => {
-        value?.at satisfies string | undefined;
+        value?.at satisfies Date | undefined;
         // @ts-expect-error: the step may have failed
         value.at;
       },
-    }) satisfies Promise<{ at: string }>,
+    }) satisfies Promise<{ at: Date }>,
     runChildren<number>('b', [], { undo: ([child]) => child?.value satisfies number | undefined }),
   ];
   t.type(check, 'function');

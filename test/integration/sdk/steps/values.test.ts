@@ -82,7 +82,9 @@ t.test('a lost part is harmless until it is read, also through another step', as
     const [original, read] = cases[path] as [unknown, Handler];
     const first = await context.step('first', () => original);
     const second = await context.step('second', () => first);
-    return isRead ? context.step('third', () => read(second, context)) : second;
+    if (isRead) return context.step('third', () => read(second, context));
+    // A result refuses a promise, and an object of which nothing was stored.
+    return /^(late|query)\./.test(path) ? null : second;
   });
 
   for (const path of Object.keys(cases)) {
@@ -156,18 +158,12 @@ t.test("a document's id is stored beside its _id, and plain objects do not chang
   t.same(await outcomeAfter('0s'), [{ _id: 'a1', id: 'a1' }, plain]);
 });
 
-t.test('a checkpoint keeps the previous error as plain data', async (t) => {
-  const { submit, outcomeAfter } = await start(t);
-  await submit(async (_, { attempt, getCheckpoint, setCheckpoint }) => {
-    if (attempt > 1) return [getCheckpoint('error'), getCheckpoint('last')];
-    const error = Object.assign(new TypeError('down'), { status: 503, password: 'hidden' });
-    await setCheckpoint('error', error);
-    await setCheckpoint('last', { attempt, error });
-    throw error;
-  });
+t.test('a checkpoint refuses an error, which would come back as a plain object', async (t) => {
+  const { client, submit, outcomeAfter } = await start(t);
+  await submit((_, { setCheckpoint }) => setCheckpoint('last', { error: new TypeError('down') }));
 
-  const error = { name: 'TypeError', message: 'down', status: 503 };
-  t.same(await outcomeAfter('1m'), [error, { attempt: 1, error }]);
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
+  t.match((await client.getTask('main')).result?.error, /value\.error is an instance of TypeError/);
 });
 
 t.test('errors inside values are copied like thrown ones, with their marks', async (t) => {

@@ -30,13 +30,10 @@ const CHECK = 'the reference can take the same course';
 
 const codedError = (code: string): Error => Object.assign(new Error(code), { code });
 
-const serialize = (value: unknown): unknown =>
-  value instanceof Uint8Array ? value : JSON.parse(JSON.stringify(value ?? null));
-
 function retryInPlace(maxAttempts: number, body: () => unknown): () => unknown {
   for (let attempt = 1; ; attempt++)
     try {
-      const value = serialize(body());
+      const value = body();
       return () => value;
     } catch (error) {
       if (attempt === maxAttempts || (error as BankError).nonRetryable)

@@ -22,7 +22,7 @@ t.setTimeout(120_000);
 
 const LARGE = { first: 1, rows: Array.from({ length: 500 }, (_, n) => `row ${n} é`) };
 const TEXT = JSON.stringify(LARGE);
-const BYTES = new Uint8Array(randomBytes(5000));
+const BYTES = randomBytes(5000);
 
 /** Encodes a payload as a sender would. `changes` overrides fields, for example to make it lie. */
 function toPayload(plain: string | Uint8Array, changes: Partial<EncodedPayload> = {}) {
@@ -104,8 +104,8 @@ t.test('large values and bytes reach handlers, callers and dependents', async (t
 
   t.same(await client.run('echo', LARGE, { id: 'l' }), LARGE);
   const reversed: Uint8Array = await client.run('reverse', BYTES, { id: 'b' });
-  t.same(reversed, BYTES.toReversed());
-  t.same(await client.run('reverse', Buffer.alloc(0)), new Uint8Array());
+  t.same(reversed, Buffer.from(BYTES).reverse());
+  t.same(await client.run('reverse', new Uint8Array()), Buffer.alloc(0));
   t.same((await client.getTask('b')).run, runOf({ input: BYTES }, 'reverse'));
 
   await waitUntil('the worker emits its event', () => seen.length > 0);

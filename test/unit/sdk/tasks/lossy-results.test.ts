@@ -37,10 +37,6 @@ t.test('typed arrays become arrays of numbers', async (t) => {
   const cases = [
     [Float32Array.of(0.5), [0.5]],
     [{ rows: [Int16Array.of(-1), Uint8Array.of(7)] }, { rows: [[-1], [7]] }],
-    [
-      { file: Buffer.of(7), row: Int8Array.of(1) },
-      { file: { type: 'Buffer', data: [7] }, row: [1] },
-    ],
     [{ empty: new Float64Array() }, { empty: [] }],
     [{ toJSON: () => ({ vector: Float32Array.of(1) }) }, { vector: [1] }],
     [BigInt64Array.of(2n ** 60n + 1n), [2n ** 60n + 1n]],

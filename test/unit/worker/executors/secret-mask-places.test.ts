@@ -83,7 +83,8 @@ t.test("a step's error hides the secrets of the service, but its stored copy sta
 
   await hooks.openHistory?.().write(withError(OF_SERVICE));
   hooks.resume?.('t1', 1, withError(OF_SERVICE));
-  t.same(sent, [withError('***'), withError('***')]);
+  const { rulesVersion } = assignment(1);
+  t.same(sent, [{ ...withError('***'), rulesVersion }, withError('***')]);
 });
 
 t.test('the digest that a preflight has found is not masked, but its error is', async (t) => {

@@ -33,6 +33,12 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
 
   const { result } = await sh(`printf '"%5000s"' > $QUORATE_VALUE_FILE`).done;
   t.equal(result.payload && decodeValue(result.payload), ' '.repeat(5000), 'a large one');
+  const exact = await sh(`echo '{ "42": 1.0, "7": [1e20, "a\\/b c"] }' > $QUORATE_VALUE_FILE`).done;
+  t.equal(
+    exact.result.payload,
+    '{"42":1.0,"7":[1e20,"a/b c"]}',
+    'keys and numbers keep their text',
+  );
   t.strictSame(await run('echo 1 > $f; exit 3'), ['failed', null, 'exited with code 3']);
 
   for (const [script, reason] of [
@@ -45,8 +51,6 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
     [`printf '"\\377"' > $f`, /is not one JSON value/],
     ['echo 1e999 > $f', /1e999/],
     ['(yes [ | head -n 9999; yes ] | head -n 9999) > $f', /nests deeper/],
-    // The file is small enough, but each 1e20 becomes 21 digits when the value is encoded.
-    ['(echo [; yes 1e20, | head -n 99999; echo 1]) > $f', /has 2\d{6} bytes/],
   ] as const) {
     const [state, value, error] = await run(script);
     t.strictSame([state, value], ['failed', null], script);

@@ -14,6 +14,7 @@ import {
 import { headerOf } from '../../../../cluster/state/steps/records.js';
 import { isReset, type Segment } from '../../../../model/steps/stream.js';
 import { FINISHED, type Task } from '../../../../model/task.js';
+import { hasLongInteger } from '../../../../model/util/json-numbers.js';
 import type { StreamPage } from '../../../../protocol/schemas/task-streams.js';
 import type { Replica } from '../../../replica/replica.js';
 import { tooManyCalls } from '../../../shared/errors.js';
@@ -79,12 +80,19 @@ export function readStreamPage(
   return { ...page, task: readTaskView(replica, caller, task) };
 }
 
-const toItem = (segment: Segment): StreamPage['items'][number] => ({
-  type: isReset(segment) ? 'reset' : 'chunks',
-  step: segment.name,
+function toItem(segment: Segment): StreamPage['items'][number] {
   // Each chunk is a JSON text.
-  values: JSON.parse(`[${segment.chunks.join()}]`),
-});
+  const json = `[${segment.chunks.join()}]`;
+  const values = JSON.parse(json);
+  // A page may be parsed again on its way, by a follower, so only a string can keep the exact text.
+  const needsText = JSON.stringify(values) !== json || hasLongInteger(json);
+  return {
+    type: isReset(segment) ? 'reset' : 'chunks',
+    step: segment.name,
+    values,
+    ...(needsText && { json }),
+  };
+}
 
 export function taskStreamHandlers({ replica }: HandlersOptions) {
   async function waitForPage(task: Task, waitMs: number, signal: AbortSignal): Promise<void> {

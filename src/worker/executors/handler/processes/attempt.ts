@@ -17,10 +17,11 @@ import {
 } from '../../executor.js';
 import { AttemptOutput } from '../../output.js';
 import { requireKept } from '../../results.js';
+import { getProcessDecoder } from '../../value-rule.js';
 import { createHandlerExecutor } from '../handler.js';
 import { reportProgress } from '../progress.js';
 import type { CallMember, ProcessCall, ProcessContext } from './call.js';
-import { type Message, packValue, protocolError, unpackValue } from './messages.js';
+import { type Message, packValue, protocolError, unpackJson, unpackValue } from './messages.js';
 
 // Importing the shared silent logger would make `quorate worker --help` load pino.
 const silentLogger: Logger = { log() {}, child: () => silentLogger };
@@ -38,6 +39,7 @@ export function createStart(call: ProcessCall, proxies: Handlers, clock: Clock):
     clock,
     logger: silentLogger,
     maxBlockMs: null,
+    getDecoder: getProcessDecoder,
   });
   return (assignment, hooks, resources) =>
     new ProcessAttempt(call, assignment, hooks, () =>
@@ -141,7 +143,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
         this.#serve(async () => packValue(context.getCheckpoint(name as string)));
         return;
       case 'setCheckpoint': {
-        const value = unpackValue(message);
+        const value = unpackValue(message, this.assignment);
         this.#serve(() => context.setCheckpoint(name as string, value).then(() => ({})));
         return;
       }
@@ -165,10 +167,10 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   }
 
   /** Returns the fields of the reply. */
-  #emit(context: ProcessContext, { value = null }: Message): Message {
+  #emit(context: ProcessContext, message: Message): Message {
     // The handler does not know yet that a chunk was refused. Its next chunks would leave a gap.
     if (this.#failure !== null) throw this.#failure;
-    context.emit(value);
+    context.emit(unpackJson(message, this.assignment));
     return {};
   }
 
@@ -204,7 +206,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   async #readResults(cursor: string | null): Promise<Message> {
     const page = (await this.#hooks.readResults?.(cursor)) ?? { results: [], cursor: null };
     // This throws if a result has been purged, and otherwise decodes the page in place.
-    decodeToValues(requireKept(page));
+    decodeToValues(requireKept(page), getProcessDecoder(this.assignment));
     const results = page.results.map(({ value, ...rest }) => ({ ...rest, ...packValue(value) }));
     return { results, cursor: page.cursor };
   }

@@ -195,7 +195,10 @@ export class ProcessCall implements ProcessListener {
   }
 
   #onItemEnd(member: CallMember, message: Message): void {
-    const result = message['type'] === 'result' ? unpackValue(message) : parseFailure(message);
+    const result =
+      message['type'] === 'result'
+        ? unpackValue(message, member.assignment)
+        : parseFailure(message);
     // An error from `fail` takes precedence.
     if (!this.#itemResults?.has(member)) this.#itemResults?.set(member, result);
   }
@@ -210,7 +213,7 @@ export class ProcessCall implements ProcessListener {
     if (type === 'result' && lacksItems)
       throw protocolError('the "result" of a batch before the outcome of each item');
 
-    if (type === 'result') this.#running?.resolve(unpackValue(message));
+    if (type === 'result') this.#running?.resolve(unpackValue(message, this.#first.assignment));
     else this.#running?.reject(parseFailure(message));
     this.#end();
   }

@@ -7,9 +7,14 @@ import { isFields } from '../../../../client/short-forms.js';
 import { isId } from '../../../../model/ids.js';
 import type { StackFrame } from '../../../../model/task.js';
 import { formatStack } from '../../../../model/tasks/error-text.js';
+import { must } from '../../../../model/util/invariant.js';
+import { ParsedJson, toPrintedNumber } from '../../../../model/util/json-numbers.js';
+import { compactJson, readFieldText } from '../../../../model/util/json-text.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import { foreignFrames } from '../../describe-thrown.js';
 import { PostponeError, RetryAfterError } from '../../errors.js';
+import { hasExactValues } from '../../value-rule.js';
 import { parseBatchLimits } from '../batches/batched.js';
 import type { BatchLimits } from '../batches/collector.js';
 import type { HandlerInfo } from '../describe.js';
@@ -22,7 +27,9 @@ const NEWLINE = 0x0a;
 /** A character that is neither white space nor part of standard or URL-safe base64. */
 const NOT_BASE64 = /[^\w\s+/=-]/;
 
-export type Message = { readonly [field: string]: unknown };
+const LINE = Symbol('the text of a message that was received');
+
+export type Message = { readonly [field: string]: unknown; readonly [LINE]?: string };
 
 /** An error about a process. It has no stack, which would show only the worker's code. */
 export const processError = (code: string, message: string): Error =>
@@ -63,13 +70,17 @@ export class MessageReader {
 const utf8 = new TextDecoder('utf-8', { fatal: true });
 
 function parseLine(line: Buffer): Message {
+  let text: string;
   let message: unknown;
   try {
-    message = decodeValue(utf8.decode(line));
+    text = utf8.decode(line);
+    // A task with exact values uses the text of its `value` instead (`unpackJson`).
+    message = decodeValue(text, toPrintedNumber);
   } catch {
     throw protocolError(`a line of ${line.length} bytes that is not JSON in UTF-8`);
   }
-  if (isFields(message) && typeof message['type'] === 'string') return message;
+  if (isFields(message) && typeof message['type'] === 'string')
+    return Object.defineProperty(message, LINE, { value: text });
   throw protocolError('a line that is not an object with a "type"');
 }
 
@@ -77,8 +88,16 @@ function parseLine(line: Buffer): Message {
 export const packValue = (value: unknown): Message =>
   types.isUint8Array(value) ? { bytes: Buffer.from(value).toString('base64') } : { value };
 
-export function unpackValue({ value = null, bytes }: Message): unknown {
-  if (bytes == null) return value;
+/** The field `value` of a message, with the order of its keys and the spelling of its numbers. */
+export function unpackJson({ value = null, [LINE]: line }: Message, task: Assignment): unknown {
+  if (value === null || line === undefined || !hasExactValues(task)) return value;
+  const text = must(readFieldText(line, 'value'), 'a parsed field is in its line');
+  return new ParsedJson(compactJson(text), value);
+}
+
+export function unpackValue(message: Message, task: Assignment): unknown {
+  const { bytes } = message;
+  if (bytes == null) return unpackJson(message, task);
   if (typeof bytes === 'string' && !NOT_BASE64.test(bytes)) return Buffer.from(bytes, 'base64');
   throw protocolError('"bytes" that are not base64');
 }

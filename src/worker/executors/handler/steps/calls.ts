@@ -11,7 +11,7 @@ import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { defer } from '../../../../shared/deferred.js';
-import { encodeValue } from '../../../../shared/payload.js';
+import { type Decoder, encodeValue } from '../../../../shared/payload.js';
 import type { AttemptResources } from '../../../resources/attempt-resources.js';
 import { readProperty } from '../../describe-thrown.js';
 import { codedError, NonRetryableError, type StoppedError } from '../../errors.js';
@@ -28,6 +28,8 @@ export interface StepsHost {
   readonly secrets: AttemptResources['secrets'];
   readonly clock: Clock;
   readonly errorClasses: readonly ErrorClass[];
+  /** Turns a stored value into what the handler gets (../../value-rule.ts). */
+  readonly decode: Decoder;
   getSignal(isCancellable: boolean): AbortSignal;
   /** Whether code has learnt that the attempt must stop, and so may have returned early. */
   hasNoticedStop(): boolean;

@@ -10,9 +10,10 @@ import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { ExecutionOutcome } from '../../executor.js';
 import { readPages } from '../../results.js';
 import type { SecretMask } from '../../secret-mask.js';
+import { hasExactValues } from '../../value-rule.js';
 import type { StepsHost } from './calls.js';
 import { toDerivedName } from './requests.js';
-import { restoreError, type StoredError, storeError } from './stored-errors.js';
+import { restoreError, restoreExactError, type StoredError, storeError } from './stored-errors.js';
 
 /**
  * The size limit for all errors of one call together. A list of 10,000 failed children must still
@@ -56,7 +57,7 @@ export const toFailuresStep = (name: string): string => toDerivedName('failed ch
 
 /** Lists the children that have not succeeded. The entry at `entryIndex` has started them. */
 export async function readFailedChildren(
-  { port, errorClasses }: StepsHost,
+  { port, errorClasses, assignment }: StepsHost,
   entryIndex: number,
 ): Promise<FailedChild[]> {
   const failed: FailedChild[] = [];
@@ -73,7 +74,11 @@ export async function readFailedChildren(
 
       // A child's id ends with its position in the list that the parent has passed.
       const index = Number(id.slice(id.lastIndexOf(':') + 1));
-      failed.push({ index, id, error: restoreError(stored, errorClasses) as FailedChild['error'] });
+      // The list becomes a step's value, whose copy the handler tests, so this one needs no guard.
+      const copy = hasExactValues(assignment)
+        ? restoreExactError(stored, errorClasses, () => {})
+        : restoreError(stored, errorClasses);
+      failed.push({ index, id, error: copy as FailedChild['error'] });
     }
   }
 

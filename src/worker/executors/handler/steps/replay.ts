@@ -35,11 +35,12 @@
 
 import type { HistoryEntry } from '../../../../model/steps/history.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
+import { toPrintedNumber } from '../../../../model/util/json-numbers.js';
 import { getOrCreate } from '../../../../model/util/multimap.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import type { ParsedInput } from './parsed-input.js';
 import { toUndoName } from './requests.js';
-import type { StoredPart } from './stored-values.js';
+import type { StoredPart } from './restored-values.js';
 
 /** The payload of an entry of the kind `note`. */
 export type Note =
@@ -340,7 +341,8 @@ export class Replay {
   }
 
   #addNote(entry: HistoryEntry, index: number): StoredCall | null {
-    const note = decodeValue(entry.payload as SerializedValue) as Note;
+    // A note has no bigints, and 0.13.0 has written a large double in digits.
+    const note = decodeValue(entry.payload as SerializedValue, toPrintedNumber) as Note;
     const { name } = entry;
     switch (note.type) {
       case 'noChildren':

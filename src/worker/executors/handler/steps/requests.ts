@@ -5,7 +5,7 @@ import { types } from 'node:util';
 import { checkName as checkKnownName } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
 import { isFields } from '../../../../client/short-forms.js';
-import { checkJsonInput } from '../../../../client/tasks/check-input.js';
+import { checkJsonInput, explainNonJson } from '../../../../client/tasks/check-input.js';
 import { REQUEST_ROWS } from '../../../../model/options/task.js';
 import { MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/steps/history.js';
 import {
@@ -15,13 +15,16 @@ import {
   MAX_SHORT_NAME_CHARS,
 } from '../../../../model/steps/names.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
+import { stringifyJson } from '../../../../model/util/json-numbers.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { Assignment, ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../secret-mask.js';
+import { hasExactValues } from '../../value-rule.js';
 import { checkJsonLoss } from '../json-loss.js';
+import type { StoredPart } from './restored-values.js';
 import { splitValue } from './stored-values.js';
 
 /** One value, or the children of one call, must fit into a report. */
@@ -45,27 +48,63 @@ export function toDerivedName(prefix: string, name: string): string {
 export const toUndoName = (name: string): string => toDerivedName('undo of ', name);
 
 /**
- * Encodes a value for the history. Throws if it is not JSON, is too large, or contains a secret.
+ * Encodes a checkpoint or the input of `continueAsNew`. Throws if the value is neither
+ * JSON nor bytes, is too large, or contains a secret.
  */
-export function encodeStored(name: string, value: unknown, mask: SecretMask): SerializedValue {
-  const payload = encodeJson(name, value, mask);
-  checkJsonLoss(value);
-  return payload;
+export function encodeStored(
+  name: string,
+  value: unknown,
+  mask: SecretMask,
+  assignment: Assignment,
+): SerializedValue {
+  if (!hasExactValues(assignment)) {
+    const payload = encodeJson(name, value, mask);
+    checkJsonLoss(value);
+    return payload;
+  }
+
+  const problem = types.isUint8Array(value) ? null : explainNonJson('value', value ?? null);
+  if (problem !== null) throw new TypeError(`its value is not JSON: ${problem}`);
+  return encodeJson(name, value, mask);
 }
 
-/** Like `encodeStored`, but an error becomes a plain object with its name, message and fields. */
-export function encodeCheckpoint(name: string, value: unknown, mask: SecretMask): SerializedValue {
+/** Like `encodeStored`. In a task without exact values, an error becomes a plain object. */
+export function encodeCheckpoint(
+  name: string,
+  value: unknown,
+  mask: SecretMask,
+  assignment: Assignment,
+): SerializedValue {
+  if (hasExactValues(assignment)) return encodeStored(name, value, mask, assignment);
+
   let hasError = false;
   // The callback says which losses matter. It excuses errors, and notes that there is one.
   checkJsonLoss(value, (part) => {
     hasError ||= isError(part);
     return !isError(part);
   });
-  return encodeJson(name, hasError ? splitValue(name, value, mask).json : value, mask);
+  const json = hasError ? splitValue(name, value, mask, { isExact: false }).json : value;
+  return encodeJson(name, json, mask);
+}
+
+/** Encodes the value of a step. `parts` describes what JSON cannot hold, such as a Date. */
+export function encodeStepValue(
+  name: string,
+  value: unknown,
+  mask: SecretMask,
+  assignment: Assignment,
+): { readonly payload?: SerializedValue; readonly parts: readonly StoredPart[] } {
+  const isExact = hasExactValues(assignment);
+  // PERF: most steps return nothing, and a part would cost each of them a further entry.
+  if (isExact && value === undefined) return { parts: [] };
+
+  const { json, parts, buffers } = splitValue(name, value, mask, { isExact });
+  for (const bytes of buffers) checkSecrets(name, bytes.toString(), mask);
+  return { payload: encodeJson(name, json, mask), parts };
 }
 
 /** Like `encodeStored`, for a caller that has dealt with the parts that JSON loses. */
-export function encodeJson(name: string, value: unknown, mask: SecretMask): SerializedValue {
+function encodeJson(name: string, value: unknown, mask: SecretMask): SerializedValue {
   const payload = encodeValue(value ?? null);
   if (payload === undefined) throw new TypeError(`its value is a ${typeof value}, and not JSON`);
   checkStored(name, payload, mask);
@@ -85,14 +124,15 @@ export function encodeChildren(
   name: string,
   tasks: readonly ChildTask[],
   mask: SecretMask,
+  assignment: Assignment,
 ): ChildRequest[] {
   const children = tasks.map(({ name: handler, input, ...options }) => {
     // The manager drops the fields of a worker that it does not know, so a typo would go unnoticed.
     for (const field of Object.keys(options))
       checkKnownName(`children '${name}'`, 'field', field, CHILD_FIELDS);
 
-    checkJsonInput(handler, input);
-    const payload = encodeStored(name, input, mask);
+    checkJsonInput(handler, input, { isLoose: !hasExactValues(assignment) });
+    const payload = encodeJson(name, input, mask);
     return { ...options, run: { type: 'handler', name: handler, payload } as const };
   });
 
@@ -118,13 +158,13 @@ export function fingerprintChildren(tasks: readonly ChildTask[]): string | undef
   for (const { name, input } of tasks) {
     if (types.isUint8Array(input))
       hash.update(JSON.stringify({ [name]: input.length })).update(input);
-    else hash.update(JSON.stringify([name, input], sortKeys));
+    else hash.update(stringifyJson([name, input], undefined, sortKeys));
   }
   return hash.digest('base64url').slice(0, 22);
 }
 
-/** A replacer for `JSON.stringify` that makes the order of keys irrelevant. */
-function sortKeys(_key: string, value: unknown): unknown {
+/** Makes the order of keys irrelevant. */
+function sortKeys(value: unknown): unknown {
   if (!isFields(value)) return value;
   return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }

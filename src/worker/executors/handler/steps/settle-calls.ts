@@ -9,17 +9,17 @@
  */
 import type { HistoryEntry } from '../../../../model/steps/history.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import { decodeValue } from '../../../../shared/payload.js';
-import { StoppedError } from '../../errors.js';
+import { codedError, StoppedError } from '../../errors.js';
 import { collectResults } from '../../results.js';
+import { hasExactValues } from '../../value-rule.js';
 import { type Call, type StepsHost, toWaitError } from './calls.js';
 import { AddedSteps } from './cancel-after-deploy.js';
 import type { SharedRun } from './phase.js';
 import type { Replay } from './replay.js';
 import { Turns } from './replay-order.js';
+import { restoreParts } from './restored-values.js';
 import type { Bodies } from './step-bodies.js';
-import { restoreError, type StoredError } from './stored-errors.js';
-import { restoreParts } from './stored-values.js';
+import { restoreError, restoreExactError, type StoredError } from './stored-errors.js';
 import type { UnansweredSteps } from './unsettled-calls.js';
 
 /** What the answers need of their run. */
@@ -29,6 +29,8 @@ interface Run extends SharedRun {
   readonly calledNames: ReadonlySet<string>;
   /** The handler has read a part of a step's value that could not be stored (stored-values.ts). */
   onLostPartRead(step: string, error: Error): void;
+  /** The handler has tested an error for a class that its copy lacks (error-classes.ts). */
+  onLostClassTested(error: Error): void;
 }
 
 export class Answers {
@@ -81,8 +83,18 @@ export class Answers {
     return this.#storedErrors.has(error);
   }
 
-  restoreError(payload: SerializedValue): unknown {
-    return restoreError(decodeValue(payload) as StoredError, this.#host.errorClasses);
+  restoreFailure(payload: SerializedValue): unknown {
+    return this.#restoreError(this.#host.decode(payload) as StoredError);
+  }
+
+  #restoreError(stored: StoredError): unknown {
+    const { assignment, errorClasses } = this.#host;
+    if (!hasExactValues(assignment)) return restoreError(stored, errorClasses);
+
+    return restoreExactError(stored, errorClasses, (className) => {
+      const message = `the handler tests a step's error with instanceof ${className}, but the stored copy of that error lacks the class: add ${className} to the handler's errors, as in { errors: [${className}], run }`;
+      this.#run.onLostClassTested(codedError('invalidStep', message));
+    });
   }
 
   /** Acts on what the history says about an open call: answer it, let it wait, or run its body. */
@@ -187,7 +199,7 @@ export class Answers {
   }
 
   /** Settles a call with its outcome, which is the entry at `index`. */
-  #deliver(call: Call, { kind, payload = 'null', code, error }: HistoryEntry, index: number): void {
+  #deliver(call: Call, { kind, payload, code, error }: HistoryEntry, index: number): void {
     const { phase, bodies, open, abort } = this.#run;
     open.delete(call.key);
     bodies.backoffs.delete(call);
@@ -200,7 +212,9 @@ export class Answers {
     if (code === 'cancelled' && phase.isCancelled) {
       call.reject(phase.cancel);
     } else if (hasStepFailed || hasWaitFailed) {
-      const thrown = hasStepFailed ? this.restoreError(payload) : toWaitError(call, error);
+      const thrown = hasStepFailed
+        ? this.restoreFailure(payload ?? 'null')
+        : toWaitError(call, error);
       this.#storedErrors.add(thrown);
       call.reject(thrown);
     } else if (call.kind === 'sleep') {
@@ -215,14 +229,22 @@ export class Answers {
     }
   }
 
-  restoreValue(call: Call, payload: SerializedValue): unknown {
-    const parts = this.#replay.calls.get(call.key)?.parts ?? [];
-    const { errorClasses } = this.#host;
-    return restoreParts(decodeValue(payload), parts, errorClasses, this.#run.onLostPartRead);
+  /** A step without a payload has returned `undefined`. */
+  restoreValue(call: Call, payload: SerializedValue | undefined): unknown {
+    if (payload === undefined) return call.kind === 'step' ? undefined : null;
+
+    const value = this.#host.decode(payload);
+    const parts = this.#replay.calls.get(call.key)?.parts;
+    if (parts === undefined) return value;
+    return restoreParts(value, parts, {
+      restoreError: (stored) => this.#restoreError(stored),
+      onLostPartRead: this.#run.onLostPartRead,
+    });
   }
 
   async #readChildren(name: string): Promise<unknown[]> {
-    const results = await collectResults((cursor) => this.#host.port.readChildren(name, cursor));
+    const { port, decode } = this.#host;
+    const results = await collectResults((cursor) => port.readChildren(name, cursor), decode);
     return results.map(({ value }) => value);
   }
 }

@@ -35,9 +35,8 @@ import { CancelWatch } from './cancel-watch.js';
 import type { NewEntry } from './history.js';
 import type { SharedRun } from './phase.js';
 import { HAS_PARTS, type Replay } from './replay.js';
-import { checkStored, encodeJson } from './requests.js';
+import { checkStored, encodeStepValue } from './requests.js';
 import { describeFailedTry } from './retries.js';
-import { splitValue } from './stored-values.js';
 import type { StreamWriter } from './stream-writer.js';
 
 /** What the bodies need of their run. */
@@ -337,9 +336,12 @@ export class Bodies {
 
   #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number, scope: Scope): void {
     try {
-      // `parts` describes what JSON cannot hold, such as a Date. It goes into a note of its own.
-      const { json, parts } = splitValue(call.name, value, this.#mask);
-      const payload = encodeJson(call.name, json, this.#mask);
+      const { payload, parts } = encodeStepValue(
+        call.name,
+        value,
+        this.#mask,
+        this.#host.assignment,
+      );
       if (parts.length > 0) {
         const note = toEntry({ type: 'parts', parts });
         checkStored(call.name, note.payload, this.#mask);
@@ -352,7 +354,7 @@ export class Bodies {
         ...(elapsedMs > 0 && { elapsedMs }),
         ...(parts.length > 0 && { fingerprint: HAS_PARTS }),
         ...(scope.wasAborted && { wasAborted: true }),
-        payload,
+        ...(payload !== undefined && { payload }),
       });
       this.#hasFinishedStep = true;
     } catch (error) {

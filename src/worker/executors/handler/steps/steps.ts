@@ -52,7 +52,6 @@ import type {
   StepContext,
   StepOptions,
 } from '../../../../protocol/handlers.js';
-import { decodeValue } from '../../../../shared/payload.js';
 import { codedError, StoppedError } from '../../errors.js';
 import { type StopReason, stoppedState } from '../../executor.js';
 import { SecretMask } from '../../secret-mask.js';
@@ -171,6 +170,7 @@ export class Steps {
       unanswered: this.#unanswered,
       calledNames: this.#calledNames,
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
+      onLostClassTested: (error) => this.#onLostClassTested(error),
     });
     this.#undos = new Undos(host, this.#replay, {
       ...shared,
@@ -193,7 +193,7 @@ export class Steps {
     // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.
     const { lostPartError } = this.#replay;
     if (lostPartError !== null && !this.isUndoRun)
-      this.#abort(this.#answers.restoreError(lostPartError));
+      this.#abort(this.#answers.restoreFailure(lostPartError));
   }
 
   // The functions of the handler's context.
@@ -254,7 +254,7 @@ export class Steps {
         return;
       }
 
-      const children = encodeChildren(name, tasks, this.#mask);
+      const children = encodeChildren(name, tasks, this.#mask, this.#host.assignment);
       const fingerprint = fingerprintChildren(tasks);
       const isEmptyList = fingerprint === undefined;
       this.#undos.declare(call);
@@ -292,7 +292,7 @@ export class Steps {
       this.#requireOutsideBody(name);
       if (this.isUndoRun) this.#undos.onReplayEnd({ type: 'returned', value: null });
       if (!this.#phase.isRunning || this.isUndoRun) return forever();
-      const payload = encodeStored(name, input, this.#mask);
+      const payload = encodeStored(name, input, this.#mask, this.#host.assignment);
 
       // If this history has inherited a cancel from the previous history, deliver the cancel now.
       // Otherwise a handler could keep passing it on and never stop.
@@ -331,7 +331,7 @@ export class Steps {
     const payload = this.#isInBody
       ? this.#checkpoints.getLatest(name)
       : this.#checkpoints.getOutsideSteps(name, this.#answers.seen);
-    return payload === null ? undefined : decodeValue(payload);
+    return payload === null ? undefined : this.#host.decode(payload);
   }
 
   setCheckpoint(name: string, value: unknown): Promise<void> {
@@ -342,7 +342,7 @@ export class Steps {
 
     try {
       checkName(name, this.#mask, this.#host.assignment);
-      const payload = encodeCheckpoint(name, value, this.#mask);
+      const payload = encodeCheckpoint(name, value, this.#mask, this.#host.assignment);
       const { seen } = this.#answers;
       const toWrite = this.#isInBody
         ? this.#checkpoints.setInStep(name, payload, seen)
@@ -696,6 +696,16 @@ export class Steps {
     if (this.#phase.isAborted) return;
     this.#writer.append({ name, isCancellable: true }, describeFailure(error, this.#mask));
     this.#abort(error);
+  }
+
+  /** Called instead of answering `instanceof` wrongly (error-classes.ts). */
+  #onLostClassTested(error: Error): void {
+    // Middleware and the worker's listeners may see the error after the run, and decide nothing.
+    if (this.#phase.hasEnded) return;
+
+    if (this.#isInBody) (this.#scope as Scope).isRefused = true;
+    if (!this.isUndoRun) this.#abort(error);
+    throw error;
   }
 
   #abort(error: unknown): void {

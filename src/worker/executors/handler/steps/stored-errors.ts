@@ -2,16 +2,30 @@
  * Turns the error of a step into JSON and back. A handler may catch the error and test its class or
  * its `code`. A replay only has the stored copy, and must take the same branch.
  */
+
+import { types } from 'node:util';
+import {
+  hasToJson,
+  isInstance,
+  listClassMembers,
+  listPrototypes,
+} from '../../../../model/util/class-members.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ErrorClass } from '../../../../protocol/handlers.js';
 import { isError, MAX_MESSAGE_CHARS, readProperty } from '../../describe-thrown.js';
 import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../../errors.js';
 import { safeString } from '../../executor.js';
 import type { SecretMask } from '../../secret-mask.js';
+import { hookClasses, listLostClasses, watchCopy } from './error-classes.js';
 
 /** What a step has thrown, as JSON. */
 export type StoredError =
-  | { readonly thrown: unknown }
+  | {
+      readonly thrown: unknown;
+      /** Like `classes`, for an instance that is no error. */
+      readonly thrownClasses?: readonly string[];
+      readonly scalars?: readonly StoredScalar[];
+    }
   | {
       /** The names of the error's class and of all its superclasses. */
       readonly classes: readonly string[];
@@ -19,6 +33,7 @@ export type StoredError =
       readonly message: string;
       readonly stack: string;
       readonly fields: object;
+      readonly scalars?: readonly StoredScalar[];
       /**
        * The error's properties with `Symbol.for` keys, by which libraries recognize their errors.
        */
@@ -27,6 +42,11 @@ export type StoredError =
       /** The members of an AggregateError. */
       readonly errors?: readonly StoredError[];
     };
+
+/** A value inside `fields` or `thrown` that JSON cannot hold, such as the Date in `retryAt`. */
+type StoredScalar = readonly [path: readonly string[], kind: keyof typeof SCALARS, text: string];
+
+const SCALARS = { date: (text: string) => new Date(Number(text)), number: Number, bigint: BigInt };
 
 const KNOWN_CLASSES: readonly ErrorClass[] = [
   AggregateError,
@@ -73,11 +93,22 @@ export function storeError(
   }
 }
 
+/** An error as plain JSON, with its name, its message and its fields, but without credentials. */
+export function toErrorJson(error: Error, mask: SecretMask): unknown {
+  const stored = storeError(error, mask);
+  const shown = hasToJson(error) ? storeError(error.toJSON(''), mask) : stored;
+  if ('thrown' in shown) return shown.thrown ?? null;
+  return { name: shown.name, message: shown.message, ...shown.fields };
+}
+
 /** Copies one thrown value. Its causes and members share the limits on number and size. */
 class ErrorCopier {
   readonly #mask: SecretMask;
   #remainingChars: number;
   #errorCount = 0;
+  /** The scalars of the error that is being copied, and the keys that lead to the current field. */
+  readonly #scalars: StoredScalar[] = [];
+  readonly #keys: string[] = [];
 
   constructor(mask: SecretMask, maxFieldChars: number) {
     this.#mask = mask;
@@ -87,9 +118,20 @@ class ErrorCopier {
   copyThrown(thrown: unknown): StoredError {
     this.#errorCount++;
     const isObject = typeof thrown === 'object' && thrown !== null && !Array.isArray(thrown);
-    if (!isObject) return { thrown: this.#copyData(thrown, []) };
-    if (!isError(thrown)) return { thrown: this.#copyFields(listFields(thrown), [thrown]) };
-    return this.#copyError(thrown);
+    if (!isObject) return { thrown: this.#copyData(thrown, []), ...this.#takeScalars() };
+
+    hookClasses(thrown);
+    if (isError(thrown)) return this.#copyError(thrown);
+    const classes = listClasses(thrown);
+    return {
+      thrown: this.#copyFields(listFields(thrown), [thrown]),
+      ...(classes.length > 1 && { thrownClasses: classes }),
+      ...this.#takeScalars(),
+    };
+  }
+
+  #takeScalars(): { scalars: StoredScalar[] } | null {
+    return this.#scalars.length === 0 ? null : { scalars: this.#scalars.splice(0) };
   }
 
   #copyError(error: Error): StoredError {
@@ -100,14 +142,18 @@ class ErrorCopier {
       Array.isArray(members) && (error instanceof AggregateError || members.some(isError));
     const names = listFields(error).filter((name) => !STANDARD_FIELDS.has(name));
     const marks = listMarks(error);
+    const symbolMarks = marks.length > 0 && (this.#copyData(Object.fromEntries(marks), []) ?? {});
+    // Only the scalars of `fields` are restored.
+    this.#takeScalars();
 
     let stored: StoredError = {
-      classes: listPrototypes(error).map((prototype) => safeString(prototype.constructor?.name)),
+      classes: listClasses(error),
       name: copyText('name', MAX_MESSAGE_CHARS),
       message: copyText('message', MAX_MESSAGE_CHARS),
       stack: copyText('stack', 2 * MAX_MESSAGE_CHARS),
-      ...(marks.length > 0 && { symbolMarks: this.#copyData(Object.fromEntries(marks), []) ?? {} }),
+      ...(symbolMarks && { symbolMarks }),
       fields: this.#copyFields(names, [error]),
+      ...this.#takeScalars(),
     };
 
     const hasRoom = (): boolean => this.#errorCount < MAX_ERRORS;
@@ -132,7 +178,16 @@ class ErrorCopier {
       fields.push([name, value]);
       this.#remainingChars -= name.length;
     }
-    return Object.fromEntries(fields.map(([name, value]) => [name, this.#copyData(value, path)]));
+    return Object.fromEntries(
+      fields.map(([name, value]) => [name, this.#copyField(name, value, path)]),
+    );
+  }
+
+  #copyField(key: string, value: unknown, parents: readonly unknown[]): unknown {
+    this.#keys.push(key);
+    const copy = this.#copyData(value, parents);
+    this.#keys.pop();
+    return copy;
   }
 
   /** Returns undefined for a value that does not fit, or that is not plain data. */
@@ -145,19 +200,23 @@ class ErrorCopier {
     if (typeof value === 'string')
       return this.#mask.findLeak(value) === null ? value : this.#mask.text(value);
     if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
+    if (typeof value === 'number') this.#scalars.push([[...this.#keys], 'number', String(value)]);
+    if (typeof value === 'bigint') this.#scalars.push([[...this.#keys], 'bigint', String(value)]);
     if (typeof value !== 'object') return undefined;
 
     const isCycle = parents.includes(value);
     if (isCycle || parents.length > MAX_DEPTH) return undefined;
-    if (value instanceof Date) return value.toJSON();
+    if (types.isDate(value)) {
+      this.#scalars.push([[...this.#keys], 'date', String(+value)]);
+      return value.toJSON();
+    }
 
     const path = [...parents, value];
     if (Array.isArray(value))
-      return value.flatMap((item) =>
-        this.#remainingChars > 0 ? [this.#copyData(item, path)] : [],
+      return value.flatMap((item, index) =>
+        this.#remainingChars > 0 ? [this.#copyField(String(index), item, path)] : [],
       );
-    const isClassInstance = listPrototypes(value).length > 1;
-    return isClassInstance ? undefined : this.#copyFields(Object.keys(value), path);
+    return isInstance(value) ? undefined : this.#copyFields(Object.keys(value), path);
   }
 }
 
@@ -165,14 +224,15 @@ class ErrorCopier {
  * Rebuilds a stored error, without calling its constructor. The error gets the most specific of its
  * original classes that is either `declared` by the handler or in KNOWN_CLASSES.
  */
-export function restoreError(stored: StoredError, declared: readonly ErrorClass[]): unknown {
+export function restoreError(
+  stored: StoredError,
+  declared: readonly ErrorClass[],
+  restoreInner = (inner: StoredError): unknown => restoreError(inner, declared),
+): unknown {
   if (!('classes' in stored)) return stored.thrown;
 
-  const { classes, fields, symbolMarks = {}, cause, errors, ...texts } = stored;
-  const candidates = [...declared, ...KNOWN_CLASSES];
-  const [errorClass = Error] = classes.flatMap((name) =>
-    candidates.filter((candidate) => candidate.name === name),
-  );
+  const { classes, fields, scalars: _, symbolMarks = {}, cause, errors, ...texts } = stored;
+  const errorClass = findClass(classes, [...declared, ...KNOWN_CLASSES]) ?? Error;
   const error = Object.setPrototypeOf(new Error(), errorClass.prototype);
 
   const define = (values: object, { enumerable = false } = {}): void => {
@@ -183,11 +243,62 @@ export function restoreError(stored: StoredError, declared: readonly ErrorClass[
   define(texts);
   for (const [key, value] of Object.entries(symbolMarks))
     Object.defineProperty(error, Symbol.for(key), { value, writable: true, configurable: true });
-  if (cause) define({ cause: restoreError(cause, declared) });
-  if (errors) define({ errors: errors.map((member) => restoreError(member, declared)) });
+  if (cause) define({ cause: restoreInner(cause) });
+  if (errors) define({ errors: errors.map((member) => restoreInner(member)) });
 
   return error;
 }
+
+/**
+ * Like `restoreError`, for a task with exact values. The fields keep their dates and numbers, and
+ * `onTested` is called if `instanceof` asks for a class that the copy has lost.
+ */
+export function restoreExactError(
+  stored: StoredError,
+  declared: readonly ErrorClass[],
+  onTested: (className: string) => void,
+): unknown {
+  const isStoredError = 'classes' in stored;
+  const data = restoreScalars(isStoredError ? stored.fields : stored.thrown, stored.scalars);
+  const restoreInner = (inner: StoredError) => restoreExactError(inner, declared, onTested);
+  const copy = isStoredError ? restoreError(stored, declared, restoreInner) : data;
+
+  const classes = isStoredError ? stored.classes : stored.thrownClasses;
+  if (classes === undefined) return copy;
+  const thrownClass = isStoredError ? undefined : findClass(classes, declared);
+  if (thrownClass !== undefined) Object.setPrototypeOf(copy, thrownClass.prototype);
+
+  const keptClasses = listClasses(copy as object);
+  const lostClasses = classes.filter((name) => !keptClasses.includes(name));
+  watchCopy(copy as object, { lostClasses, onTested });
+  return copy;
+}
+
+/** Changes `data`, and returns it. */
+function restoreScalars(data: unknown, scalars: readonly StoredScalar[] = []): unknown {
+  const root = { data };
+  for (const [path, kind, text] of scalars) {
+    const keys = ['data', ...path];
+    const parent = keys.slice(0, -1).reduce<unknown>(readProperty, root);
+    const field = {
+      value: SCALARS[kind](text),
+      enumerable: true,
+      writable: true,
+      configurable: true,
+    };
+    Object.defineProperty(parent, keys.at(-1) as string, field);
+  }
+  return root.data;
+}
+
+const findClass = (names: readonly string[], candidates: readonly ErrorClass[]) =>
+  names.flatMap((name) => candidates.filter((candidate) => candidate.name === name))[0];
+
+/** The names of an object's classes, beginning with the most specific. */
+const listClasses = (value: object): string[] => [
+  ...listLostClasses(value),
+  ...listPrototypes(value).map((prototype) => safeString(prototype.constructor?.name)),
+];
 
 /** A thrown value, with its causes and the members of aggregates at any depth. */
 export function listWrappedErrors(thrown: unknown): unknown[] {
@@ -214,20 +325,6 @@ function listMarks(error: object): [key: string, value: unknown][] {
     if (isPrimitive) marks.push([key, value]);
   }
   return marks;
-}
-
-export function listPrototypes(value: object): object[] {
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === null ? [] : [prototype, ...listPrototypes(prototype)];
-}
-
-/** The names of the getters of an object's classes, and optionally of their methods. */
-export function listClassMembers(value: object, wanted: 'getters' | 'all'): string[] {
-  const withoutObjectPrototype = listPrototypes(value).slice(0, -1);
-  const members = withoutObjectPrototype.flatMap((prototype) =>
-    Object.entries(Object.getOwnPropertyDescriptors(prototype)),
-  );
-  return members.flatMap(([name, { get }]) => (wanted === 'all' || get !== undefined ? name : []));
 }
 
 /**

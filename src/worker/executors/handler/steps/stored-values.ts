@@ -1,41 +1,51 @@
-/**
- * The value of a step is stored as JSON, together with a list of the *parts* that JSON would lose.
- * Errors, bigints and numbers such as NaN are restored from that list. Any other lost part becomes
- * a *marker*: a property that fails the task when it is read. For example, a step may return the
- * Response of `fetch`, but reading its `status` afterwards fails instead of giving undefined.
+/*
+ * The value of a step is stored as JSON, together with a list of the *parts* that JSON would change
+ * or lose. For example, `{ at: new Date(0) }` becomes `{ "at": "1970-01-01T00:00:00.000Z" }`, with
+ * a part that says that the path `at` has a Date. The API shows only the JSON, and
+ * restored-values.ts rebuilds the value for the handler.
+ *
+ * - A built-in value keeps its kind (value-kinds.ts).
+ * - An instance of another class keeps its fields, or those of its `toJSON`. What it has lost is
+ *   recorded too (lost-members.ts), so that the task fails only if the handler uses that.
+ *
+ * A task without exact values (../../value-rule.ts) gets only the parts that 0.13.0 can read.
  */
-import { Stream } from 'node:stream';
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../../model/task.js';
-import type { ErrorClass } from '../../../../protocol/handlers.js';
+import {
+  getClassName,
+  hasToJson,
+  isInstance,
+  listClassMembers,
+} from '../../../../model/util/class-members.js';
+import { getOrCreate } from '../../../../model/util/multimap.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../secret-mask.js';
-import { describeLostPart, isCollection, toLossError } from '../json-loss.js';
+import { describeLostPart, isCollection, isThenable, toLossError } from '../json-loss.js';
 import {
-  listClassMembers,
-  listPrototypes,
-  restoreError,
-  type StoredError,
-  storeError,
-} from './stored-errors.js';
-
-type Path = readonly (string | number)[];
-type Fields = Record<PropertyKey, unknown>;
-
-/** The properties that an object of the class `className` lost when `step` stored it. */
-interface Loss {
-  readonly lost: readonly string[];
-  readonly className: string;
-  readonly step: string;
-}
-type Part =
-  | Loss
-  | { readonly error: StoredError; readonly hasToJson: boolean }
-  | { readonly number: string }
-  | { readonly bigint: string };
-/** Equal parts, such as the getters of many rows, are stored once. */
-export type StoredPart = Part & { readonly paths: Path[] };
+  describeScalar,
+  describeScalarShape,
+  describeShape,
+  isOpaque,
+  isUnsetField,
+  listStoredKeys,
+  listSubclassMembers,
+  withId,
+  withOriginals,
+} from './lost-members.js';
+import {
+  type Fields,
+  formatPath,
+  instances,
+  losses,
+  type Part,
+  type Shape,
+  type StoredPart,
+  SYMBOLS,
+} from './restored-values.js';
+import { storeError, toErrorJson } from './stored-errors.js';
+import { findKind, KINDS, toBuffer } from './value-kinds.js';
 
 /**
  * No value that can be stored has more parts than this. The limit ends the walk through a graph of
@@ -46,46 +56,60 @@ const MAX_VISITS = 1 << 21;
 const MAX_SEARCHED_ITEMS = 1000;
 /** These properties get no marker, because `await` and JSON read them from any object. */
 const NEVER_MARKED = new Set(['constructor', 'then', 'toJSON']);
-/** The names under which lost symbols are stored. */
-const SYMBOLS = new Map<string, symbol>(
-  [Symbol.iterator, Symbol.asyncIterator, Symbol.toPrimitive].map((symbol) => [
-    String(symbol),
-    symbol,
-  ]),
-);
 
-/**
- * The restored objects that have markers. If a later step returns such an object, the error must
- * still name the step that originally lost the parts.
- */
-const marked = new WeakMap<object, Loss>();
+interface SplitValue {
+  /** JSON, or bytes if those are the whole value. */
+  readonly json: unknown;
+  readonly parts: StoredPart[];
+  /** The bytes inside the value, in which base64 would hide a secret. */
+  readonly buffers: Buffer[];
+}
 
-/** Throws a TypeError for what `isCollection` selects, and for a value that is too deep or large. */
+/** Throws a TypeError for an iterator, and for a value that is too deep or large. */
 export function splitValue(
   step: string,
   value: unknown,
   mask: SecretMask,
-): { json: unknown; parts: StoredPart[] } {
-  const splitter = new ValueSplitter(step, mask);
-  const json = types.isUint8Array(value) ? value : splitter.copy(value);
-  return { json, parts: [...splitter.parts.values()] };
+  { isExact }: { readonly isExact: boolean },
+): SplitValue {
+  if (types.isUint8Array(value)) {
+    const needsKind = isExact && !Buffer.isBuffer(value);
+    return {
+      json: value,
+      parts: needsKind ? [{ kind: 'Uint8Array', paths: [[]] }] : [],
+      buffers: [],
+    };
+  }
+
+  const splitter = new ValueSplitter(step, mask, isExact);
+  const json = splitter.copy(value);
+  return { json, parts: [...splitter.parts.values()], buffers: splitter.buffers };
 }
 
 /** Walks through one value. It returns a copy for JSON, and collects the parts on the way. */
 class ValueSplitter {
-  /** The key is the part's own JSON, so that equal parts are merged. */
-  readonly parts = new Map<string, StoredPart>();
+  /** The key is the part's own JSON, or its shape, so that equal parts are merged. */
+  readonly parts = new Map<string | Shape, StoredPart>();
+  readonly buffers: Buffer[] = [];
   readonly #step: string;
   readonly #mask: SecretMask;
+  readonly #isExact: boolean;
   /** The keys, and the objects, that lead from the root to the value that is being copied. */
   readonly #path: (string | number)[] = [];
   readonly #parents: unknown[] = [];
   readonly #membersByPrototype = new Map<unknown, string[]>();
+  /** The shapes of the classes so far, by how an instance is stored and then by its prototype. */
+  readonly #shapes = {
+    fields: new Map<unknown, Shape>(),
+    toJson: new Map<unknown, Shape>(),
+    scalar: new Map<unknown, Shape>(),
+  };
   #visits = 0;
 
-  constructor(step: string, mask: SecretMask) {
+  constructor(step: string, mask: SecretMask, isExact: boolean) {
     this.#step = step;
     this.#mask = mask;
+    this.#isExact = isExact;
   }
 
   copy(value: unknown): unknown {
@@ -96,40 +120,133 @@ class ValueSplitter {
         `the value of '${this.#step}' has too many parts: return only those that you need`,
       );
 
+    if (typeof value !== 'object' || value === null) return this.#copyPrimitive(value);
+    if (types.isBoxedPrimitive(value)) return value;
+    if (isError(value)) return this.#copyError(value);
+    return this.#isExact ? this.#copyExactly(value) : this.#copyLoosely(value);
+  }
+
+  #copyPrimitive(value: unknown): unknown {
     if (typeof value === 'number' && !Number.isFinite(value)) {
       this.#addPart({ number: String(value) });
       return null;
     }
-    // The encoder writes a larger bigint as digits. A small one would come back as a number.
-    const isSmallBigint = typeof value === 'bigint' && Number.isSafeInteger(Number(value));
-    if (isSmallBigint && !hasToJson(value)) {
-      this.#addPart({ bigint: String(value) });
-      return null;
+    if (typeof value === 'bigint') return this.#copyBigInt(value);
+    if (!this.#isExact) return value;
+
+    if (Object.is(value, -0)) this.#addPart({ number: '-0' });
+    if (value === undefined) this.#addPart({ kind: 'undefined' });
+    return value;
+  }
+
+  /** The encoder writes a large bigint as digits. A small one would come back as a number. */
+  #copyBigInt(value: bigint): unknown {
+    if (this.#isExact) {
+      this.#addPart({ kind: 'bigint' });
+      return String(value);
     }
-    if (typeof value !== 'object' || value === null || types.isBoxedPrimitive(value)) return value;
 
-    if (isError(value)) return this.#copyError(value);
-    if (hasToJson(value)) return this.#copyByToJson(value);
-    if (types.isTypedArray(value)) return this.copy([...value]);
-
-    if (isCollection(value)) throw toLossError(formatPath(this.#path) + describeLostPart(value));
-    if (this.#parents.length === MAX_JSON_DEPTH)
-      throw toLossError(`${formatPath(this.#path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
-    return this.#copyObject(value as Fields);
+    if (!Number.isSafeInteger(Number(value)) || hasToJson(value)) return value;
+    this.#addPart({ bigint: String(value) });
+    return null;
   }
 
   /** Also returns plain JSON, for readers that do not restore errors, such as the API. */
-  #copyError(original: Error): unknown {
-    const error = storeError(original, this.#mask);
-    this.#addPart({ error, hasToJson: hasToJson(original) });
-
-    const shown = hasToJson(original) ? storeError(original.toJSON(''), this.#mask) : error;
-    if ('thrown' in shown) return shown.thrown ?? null;
-    return { name: shown.name, message: shown.message, ...shown.fields };
+  #copyError(error: Error): unknown {
+    this.#addPart({ error: storeError(error, this.#mask), hasToJson: hasToJson(error) });
+    return toErrorJson(error, this.#mask);
   }
 
-  /** An object with `toJSON`, such as an ORM's row, loses the getters that its JSON leaves out. */
+  #copyExactly(object: object): unknown {
+    const restored = instances.get(object);
+    if (restored !== undefined) {
+      this.#addShape(restored.shape);
+      if (restored.scalar === undefined) return this.#copyFields(object, object);
+      this.#addPart({ scalar: restored.scalar });
+      return (object as { toJSON(): unknown }).toJSON();
+    }
+
+    // PERF: most objects are plain, and need none of the tests for kinds.
+    const prototype = Object.getPrototypeOf(object);
+    const isPlain = prototype === Object.prototype || prototype === Array.prototype;
+    const kind = isPlain ? null : findKind(object);
+    if (kind !== null) return this.#copyKind(object, kind);
+    if (hasToJson(object)) return this.#copyByToJson(object);
+
+    this.#refuseCollection(object);
+    if (prototype === null) this.#addPart({ kind: 'dictionary' });
+    return this.#copyInstance(object);
+  }
+
+  #copyKind(value: object, kind: string): unknown {
+    const isBytes = ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value);
+    if (isBytes) this.buffers.push(toBuffer(value));
+
+    const json = KINDS[kind]?.toJson(value as never);
+    // A Map is built by reading all its members, so none of them can be a marker.
+    const members = Array.isArray(json) ? json.flat(kind === 'Map' ? 1 : 0) : [];
+    if (members.some((member) => member === value || this.#isLost(member)))
+      return this.#copyInstance(value);
+
+    this.#addPart({ kind });
+    const fields = isBytes ? [] : Object.keys(value);
+    const lostEarlier = losses.get(value)?.lost ?? [];
+    this.#addLoss(value, [...fields, ...lostEarlier, ...listSubclassMembers(value, kind)]);
+    return Array.isArray(json) ? this.#copyFields(json, value) : json;
+  }
+
+  #copyInstance(object: object): unknown {
+    if (Array.isArray(object)) {
+      const added = object.constructor === Array ? [] : listSubclassMembers(object, 'Array');
+      return this.#copyFields(
+        object,
+        object,
+        added.filter((name) => !(name in [])),
+      );
+    }
+
+    if (isInstance(object)) this.#addShapeOf(object, 'fields');
+    return this.#copyFields(object, object);
+  }
+
+  /** An object with `toJSON`, such as an ORM's row, loses whatever its JSON leaves out. */
   #copyByToJson(object: { toJSON(key: string): unknown }): unknown {
+    const result = object.toJSON(String(this.#path.at(-1) ?? ''));
+    if (result === object) return this.#copyInstance(object);
+
+    if (typeof result !== 'object' || result === null) {
+      this.#addPart({ scalar: describeScalar(object, result ?? null) });
+      this.#addShapeOf(object, 'scalar');
+      return result ?? null;
+    }
+    if (isOpaque(result) || isError(result)) return this.copy(result);
+
+    const json = withOriginals(this.#withId(object, result), () => object) as object;
+    if (!Array.isArray(json) && isInstance(object)) this.#addShapeOf(object, 'toJson');
+    const ownNames = Array.isArray(object) ? [] : Object.keys(object);
+    const hidden = [...ownNames, ...this.#listLostGetters(object, json)];
+    return this.#copyFields(
+      json,
+      object,
+      hidden.filter((name) => !(name in json)),
+    );
+  }
+
+  /** As in 0.13.0, a date becomes a string, and a typed array becomes an array of numbers. */
+  #copyLoosely(object: object): unknown {
+    if (hasToJson(object)) return this.#copyLooselyByToJson(object);
+    if (types.isTypedArray(object)) return this.copy([...object]);
+    this.#refuseCollection(object);
+
+    const hasHiddenState = isOpaque(object);
+    const inherited = this.#listInherited(object, hasHiddenState ? 'all' : 'getters');
+    const symbols = [...SYMBOLS].flatMap(([name, symbol]) =>
+      hasHiddenState && symbol in object ? name : [],
+    );
+    return this.#copyFields(object, object, [...inherited, ...symbols]);
+  }
+
+  #copyLooselyByToJson(object: { toJSON(key: string): unknown }): unknown {
     // A Buffer gets no markers. `Buffer.from` accepts the JSON form of a Buffer, but first reads
     // `buffer` and `length` to find out what it was given.
     const getters = ArrayBuffer.isView(object) ? [] : this.#listInherited(object, 'getters');
@@ -141,54 +258,56 @@ class ValueSplitter {
     const hasFields = typeof result === 'object' && result !== null && !isOpaque(result);
     if (!hasFields || result === object) return { toJSON: () => result };
 
-    const json = getters.includes('id') ? withId(object, result) : result;
-    const lost = getters.filter(
-      (name) => !Object.hasOwn(json, name) && !isUnsetField(object, name),
-    );
-    this.#addLoss(object, lost);
+    const json = this.#withId(object, result);
+    this.#addLoss(object, this.#listLostGetters(object, json));
     return { toJSON: () => json };
   }
 
-  #copyObject(object: Fields): unknown {
-    const isArray = Array.isArray(object);
-    // PERF: an object without a prototype is slow, and only a field named `__proto__` needs one.
-    const empty = Object.hasOwn(object, '__proto__') ? Object.create(null) : {};
-    const json: Fields = isArray ? new Array(object.length) : empty;
-    const lost: string[] = [];
+  #withId(row: object, json: object): object {
+    return this.#listInherited(row, 'getters').includes('id') ? withId(row, json) : json;
+  }
 
-    this.#parents.push(object);
-    for (const key of isArray ? object.keys() : listStoredKeys(object)) {
-      const field = object[key];
+  #listLostGetters(row: object, json: object): string[] {
+    return this.#listInherited(row, 'getters').filter(
+      (name) => !Object.hasOwn(json, name) && !isUnsetField(row, name),
+    );
+  }
+
+  #refuseCollection(object: object): void {
+    if (isCollection(object)) throw toLossError(formatPath(this.#path) + describeLostPart(object));
+  }
+
+  /**
+   * Copies the fields of `source`, which is `owner` itself or holds its data. `hidden` names further
+   * properties that `owner` loses, unless they are stored after all.
+   */
+  #copyFields(source: object, owner: object, hidden: readonly string[] = []): unknown {
+    if (this.#path.length >= MAX_JSON_DEPTH)
+      throw toLossError(`${formatPath(this.#path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
+
+    const isArray = Array.isArray(source);
+    // PERF: an object without a prototype is slow, and only a field named `__proto__` needs one.
+    const empty = Object.hasOwn(source, '__proto__') ? Object.create(null) : {};
+    const json: Fields = isArray ? new Array(source.length) : empty;
+    const lost: string[] = [];
+    // A promise in a field of an instance is an ORM's lazy relation.
+    const hasRelations = this.#isExact && !isArray && isInstance(owner);
+
+    this.#parents.push(owner);
+    for (const key of isArray ? source.keys() : listStoredKeys(source as Fields)) {
+      const field = (source as Fields)[key];
       this.#path.push(key);
-      if (this.#isLost(field)) lost.push(String(key));
+      if (this.#isLost(field) || (hasRelations && isThenable(field))) lost.push(String(key));
       else json[key] = this.copy(field);
       this.#path.pop();
     }
     this.#parents.pop();
 
-    this.#collectHiddenNames(object, json, lost);
-    this.#addLoss(object, lost);
-    return json;
-  }
-
-  /** Adds to `lost` the properties that JSON never sees: inherited, not enumerable, or symbols. */
-  #collectHiddenNames(object: Fields, json: Fields, lost: string[]): void {
-    const isArray = Array.isArray(object);
-    const isLongArray =
-      isArray && object.constructor === Array && object.length > MAX_SEARCHED_ITEMS;
-    const ownNames = isLongArray ? [] : Object.getOwnPropertyNames(object);
-    const hasHiddenState = isOpaque(object);
-    const inheritedNames = this.#listInherited(object, hasHiddenState ? 'all' : 'getters');
-    for (const name of ownNames.concat(inheritedNames)) {
+    for (const name of [...listOwnNames(source), ...hidden]) {
       if (!Object.hasOwn(json, name)) lost.push(name);
     }
-
-    const mayLoseSymbols = !isArray && (hasHiddenState || marked.has(object));
-    if (mayLoseSymbols) {
-      for (const [name, symbol] of SYMBOLS) {
-        if (symbol in object) lost.push(name);
-      }
-    }
+    this.#addLoss(owner, lost);
+    return json;
   }
 
   /** JSON cannot hold a cycle, a function or a symbol. */
@@ -201,10 +320,22 @@ class ValueSplitter {
   #listInherited(object: object, wanted: 'getters' | 'all'): string[] {
     const prototype = Object.getPrototypeOf(object);
     if (prototype === Object.prototype || prototype === Array.prototype) return [];
+    return getOrCreate(this.#membersByPrototype, prototype, () => listClassMembers(object, wanted));
+  }
 
-    const names = this.#membersByPrototype.get(prototype) ?? listClassMembers(object, wanted);
-    this.#membersByPrototype.set(prototype, names);
-    return names;
+  #addShapeOf(instance: object, form: 'fields' | 'toJson' | 'scalar'): void {
+    const shape = getOrCreate(this.#shapes[form], Object.getPrototypeOf(instance), () =>
+      form === 'scalar'
+        ? describeScalarShape(this.#step, instance)
+        : describeShape(this.#step, instance, form === 'toJson'),
+    );
+    // An instance that has nothing but its fields arrives as a plain object.
+    const hasMembers = shape.getters.length + shape.methods.length > 0 || shape.tag !== undefined;
+    if (hasMembers || form === 'scalar') this.#addShape(shape);
+  }
+
+  #addShape(shape: Shape): void {
+    this.#addPart({ shape }, shape);
   }
 
   /** Records that these properties of the current object must become markers. */
@@ -213,158 +344,28 @@ class ValueSplitter {
 
     const lost = [...new Set(names)].filter((name) => {
       // A promise inside a value must not look as if it had resolved with an empty object.
-      if (name === 'then') return types.isPromise(object) || marked.has(object);
+      if (name === 'then') return types.isPromise(object) || losses.has(object);
       return !NEVER_MARKED.has(name);
     });
-    const className = String(object.constructor?.name ?? 'Object');
+    const className = getClassName(object);
     if (lost.length > 0)
-      this.#addPart({ step: this.#step, className, ...marked.get(object), lost });
+      this.#addPart({ step: this.#step, className, ...losses.get(object), lost });
   }
 
-  #addPart(part: Part): void {
-    const key = JSON.stringify(part);
-    const stored = this.parts.get(key) ?? { ...part, paths: [] };
-    this.parts.set(key, stored);
-    stored.paths.push([...this.#path]);
-  }
-}
-
-const hasToJson = (value: unknown): value is { toJSON(key: string): unknown } =>
-  typeof (value as Fields)['toJSON'] === 'function';
-
-/**
- * Whether `name` is a field of an ORM's row that has no value. ORMs give each field a getter and a
- * setter, and `toJSON` leaves out unset fields, which loses nothing. A getter without a setter is a
- * computed property, and is not called here.
- */
-function isUnsetField(row: object, name: string): boolean {
-  const owner = listPrototypes(row).find((prototype) => Object.hasOwn(prototype, name));
-  if (!owner || Object.getOwnPropertyDescriptor(owner, name)?.set === undefined) return false;
-  try {
-    const value = (row as Fields)[name];
-    // The getter of a lazy relation returns a promise, whose rejection must not go unhandled.
-    if (types.isPromise(value)) value.catch(() => {});
-    if (value === undefined) return true;
-    return value !== null && hasToJson(value) && isEmpty(value.toJSON(''));
-  } catch {
-    return false;
+  #addPart(part: Part, key: string | Shape = JSON.stringify(part)): void {
+    getOrCreate(this.parts, key, (): StoredPart => ({ ...part, paths: [] })).paths.push([
+      ...this.#path,
+    ]);
   }
 }
 
-/** Mongoose shows an unset `address` as `{}`, or as `{ geo: {} }` if its schema nests further. */
-const isEmpty = (json: unknown): boolean =>
-  json === undefined ||
-  (Object.prototype.toString.call(json) === '[object Object]' &&
-    listPrototypes(json as object).length <= 1 &&
-    Object.values(json as object).every(isEmpty));
+/** Includes the properties that JSON never sees, such as the markers of a restored object. */
+function listOwnNames(object: object): string[] {
+  const isLongArray =
+    Array.isArray(object) && object.constructor === Array && object.length > MAX_SEARCHED_ITEMS;
+  if (isLongArray) return [];
 
-/**
- * The `id` of a Mongoose document is a getter for its `_id` as a string, which `toJSON` leaves out.
- */
-function withId(document: object, json: object): object {
-  if (!Object.hasOwn(json, '_id') || Object.hasOwn(json, 'id')) return json;
-  try {
-    const { id } = document as Fields;
-    return typeof id === 'string' ? { ...json, id } : json;
-  } catch {
-    return json;
-  }
-}
-
-/** Whether an object keeps its content outside its fields, as a Response or a RegExp does. */
-const isOpaque = (value: object): boolean =>
-  value instanceof Stream ||
-  (!Array.isArray(value) && Object.prototype.toString.call(value) !== '[object Object]');
-
-/**
- * Lists the keys to store. The response of an HTTP client refers to its socket, and to its
- * request's `config` with the credentials. Neither of those may be stored.
- */
-function listStoredKeys(value: Fields): string[] {
-  if (value instanceof Stream) return [];
-  const keys = Object.keys(value);
-  const isResponse = keys.includes('request') && value['request'] instanceof Stream;
-  return isResponse ? keys.filter((key) => key !== 'config') : keys;
-}
-
-const formatPath = (path: Path): string => path.map((key) => `.${key}`).join('');
-
-/** Puts the parts into `json`, which it changes. A marker calls `onRead` before it throws. */
-export function restoreParts(
-  json: unknown,
-  parts: readonly StoredPart[],
-  errorClasses: readonly ErrorClass[],
-  onRead: (step: string, error: Error) => void,
-): unknown {
-  const root: Fields = { json };
-  for (const { paths, ...part } of parts) {
-    for (const path of paths) {
-      // Walk down the path, until `parent[key]` is the place of the part.
-      let parent = root;
-      let key: PropertyKey = 'json';
-      for (const next of path) {
-        parent = parent[key] as Fields;
-        key = next;
-        if (!Object.hasOwn(parent, key)) throw new TypeError(`it lacks value${formatPath(path)}`);
-      }
-
-      const plain = parent[key] as object;
-      if ('lost' in part) {
-        addMarkers(plain, part, path, onRead);
-      } else if ('number' in part) {
-        parent[key] = Number(part.number);
-      } else if ('bigint' in part) {
-        parent[key] = BigInt(part.bigint);
-      } else {
-        const error = restoreError(structuredClone(part.error), errorClasses);
-        parent[key] = part.hasToJson && isError(error) ? withJson(error, plain) : error;
-      }
-    }
-  }
-  return root['json'];
-}
-
-/** Gives an error the fields and the result of its own `toJSON`. */
-function withJson(error: Error, json: unknown): Error {
-  const fields = typeof json === 'object' && json !== null ? json : {};
-  for (const [name, value] of Object.entries(fields)) {
-    if (!(name in error)) Object.assign(error, { [name]: value });
-  }
-  return Object.defineProperty(error, 'toJSON', { value: () => json, configurable: true });
-}
-
-/**
- * Markers are not enumerable, so a copy such as `{ ...value }` skips them, like a class's getters.
- */
-function addMarkers(
-  target: object,
-  loss: Loss,
-  path: Path,
-  onRead: (step: string, error: Error) => void,
-): void {
-  const { step, className, lost } = loss;
-  marked.set(target, loss);
-  for (const name of lost) {
-    const key = SYMBOLS.get(name) ?? name;
-    Object.defineProperty(target, key, {
-      enumerable: false,
-      configurable: true,
-      get() {
-        const error = codedError(
-          'invalidStep',
-          `the handler reads value${formatPath([...path, name]).slice(-200)} of step '${step}', but JSON has lost that part of the ${className}: read it inside the step, and return it as plain data. A retry runs that step again`,
-        );
-        onRead(step, error);
-        throw error;
-      },
-      set(value) {
-        Object.defineProperty(this, key, {
-          value,
-          enumerable: true,
-          writable: true,
-          configurable: true,
-        });
-      },
-    });
-  }
+  const names = Object.getOwnPropertyNames(object);
+  const markedSymbols = losses.get(object)?.lost.filter((name) => SYMBOLS.has(name));
+  return markedSymbols === undefined ? names : [...names, ...markedSymbols];
 }

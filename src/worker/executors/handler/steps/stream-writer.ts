@@ -8,14 +8,17 @@
  * The chunks take the same queue as the entries of the history. A try flushes its chunks before its
  * outcome is appended, so a step whose value is stored has all of its chunks stored too.
  */
-import { findNonJson } from '../../../../client/tasks/check-input.js';
+
+import { explainNonJson } from '../../../../client/tasks/check-input.js';
 import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/steps/history.js';
 import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/steps/stream.js';
 import { measureChunk } from '../../../../model/steps/stream-size.js';
-import { MAX_JSON_DEPTH } from '../../../../model/task.js';
+import { stringifyPayload } from '../../../../model/util/json-numbers.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { atNextPeriod } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../secret-mask.js';
+import { hasExactValues } from '../../value-rule.js';
 import type { StepsHost } from './calls.js';
 import type { HistorySync } from './history.js';
 
@@ -63,7 +66,7 @@ export class StreamWriter {
     return {
       emit: (chunk) => {
         if (hasEnded) return;
-        const json = encodeChunk(name, chunk, this.#mask);
+        const json = encodeChunk(name, chunk, this.#mask, this.#host.assignment);
 
         if (!hasEmitted) beforeFirstChunk?.();
         hasEmitted = true;
@@ -142,17 +145,19 @@ function choosePeriodMs(lastWriteMs: number): number {
   return periodMs;
 }
 
-function encodeChunk(step: string, chunk: unknown, mask: SecretMask): string {
+function encodeChunk(
+  step: string,
+  chunk: unknown,
+  mask: SecretMask,
+  assignment: Assignment,
+): string {
   const invalidChunk = (reason: string): Error =>
     codedError('invalidChunk', `${describeEmitter(step)} cannot emit this chunk: ${reason}`);
 
-  const nonJson = findNonJson(chunk, MAX_JSON_DEPTH);
-  if (nonJson !== null)
-    throw invalidChunk(
-      `chunk${nonJson.path.slice(0, 120)} is ${nonJson.kind}, which is not JSON. Convert it to a string, number, array or plain object`,
-    );
+  const problem = explainNonJson('chunk', chunk, { isLoose: !hasExactValues(assignment) });
+  if (problem !== null) throw invalidChunk(`it is not JSON: ${problem}`);
 
-  const json = JSON.stringify(chunk);
+  const json = stringifyPayload(chunk);
   const bytes = Buffer.byteLength(json);
   if (bytes > MAX_CHUNK_BYTES)
     throw invalidChunk(

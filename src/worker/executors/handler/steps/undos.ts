@@ -19,7 +19,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/steps/history.js';
 import { isRepairable } from '../../../../model/steps/undo.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Timer } from '../../../../shared/clock.js';
 import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.js';
@@ -278,15 +277,16 @@ export class Undos {
   #readValue(step: Call): unknown {
     const entry = this.#replay.calls.get(step.key)?.outcome?.entry;
     if (entry?.kind !== 'step') return undefined;
-    return this.#run.answers.restoreValue(step, entry.payload as SerializedValue);
+    // `undefined` tells the `undo` that the step has failed, so an empty value becomes null.
+    return this.#run.answers.restoreValue(step, entry.payload) ?? null;
   }
 
   async #readChildren({ name }: Call): Promise<StartedChild[]> {
     const entryIndex = this.#replay.childrenIndexes.get(name);
     if (entryIndex === undefined) return [];
 
-    const { port } = this.#host;
-    const results = await collectResults((cursor) => port.readChildren(name, cursor));
+    const { port, decode } = this.#host;
+    const results = await collectResults((cursor) => port.readChildren(name, cursor), decode);
     if (results.length === 0) throw new NonRetryableError('the children were deleted');
 
     const halfDoneIds = new Set<string>();

@@ -78,11 +78,11 @@ test('a committed order ships once, although the relay and the worker crash', as
 test('inputs and options arrive unchanged', async (t) => {
   const { cluster, ran, relayAndRun } = await setUp(t);
   const large = randomBytes(300_000);
-  const inputs = [new Uint8Array(range(256)), new Uint8Array(), 'a\0b', { zz: 1, a: [null] }];
+  const inputs = [Buffer.from(range(256)), Buffer.alloc(0), 'a\0b', { zz: 1, a: [null] }];
   await commit(...[...inputs, large.subarray(7)].map((input) => job(input)));
   await commit(job('later', { runAt: new Date(cluster.now() + 90_000) }));
   await relayAndRun();
-  assert.deepEqual(ran.splice(0), [...inputs, new Uint8Array(large.subarray(7))]);
+  assert.deepEqual(ran.splice(0), [...inputs, large.subarray(7)]);
   await relayAndRun();
   assert.deepEqual(ran, ['later']);
 });

@@ -251,7 +251,7 @@ t.test('a large result has a record until its task is retried or purged', async 
   // Binary data always gets a record, even if it is empty.
   t.equal(endAndCountPayloads('succeeded', new Uint8Array()), 1);
   cluster.leader.restart();
-  t.same(viewOf(cluster, 'a').result?.value, new Uint8Array());
+  t.same(viewOf(cluster, 'a').result?.value, Buffer.alloc(0));
 
   cluster.wait(1e6).one({ type: 'purge', upTo: 2 }, 'ok');
   t.equal(countStoredPayloads(cluster), 0);

@@ -1,4 +1,5 @@
 /** How the error of a child reaches its parent, which decides by that error what to undo. */
+
 import { MAX_ERROR_DETAILS_CHARS } from '../../../../../../src/model/steps/history.js';
 import { errorToOutcome } from '../../../../../../src/worker/executors/errors.js';
 import { createOutcome } from '../../../../../../src/worker/executors/executor.js';
@@ -10,6 +11,7 @@ import {
 } from '../../../../../../src/worker/executors/handler/steps/failed-children.js';
 import { SecretMask } from '../../../../../../src/worker/executors/secret-mask.js';
 import t from '../../../../../support/exact-tap.js';
+import { assignment } from '../../../../../support/worker/helpers.js';
 
 const NO_SECRETS = new SecretMask({});
 
@@ -27,7 +29,11 @@ async function readErrors(...children: object[]) {
       return { results: [child], cursor: index + 1 < children.length ? `${index + 1}` : null };
     },
   };
-  const host = { port, errorClasses: [SoldOutError] } as unknown as StepsHost;
+  const host = {
+    port,
+    errorClasses: [SoldOutError],
+    assignment: assignment(1),
+  } as unknown as StepsHost;
   return (await readFailedChildren(host, 0)).map(({ error }) => error);
 }
 

@@ -1,0 +1,30 @@
+/** Lists what an object inherits. An object from another realm, as under Jest, works too. */
+
+export function listPrototypes(value: object): object[] {
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === null ? [] : [prototype, ...listPrototypes(prototype)];
+}
+
+/** The names of the getters of an object's classes, and optionally of their methods. */
+export function listClassMembers(value: object, wanted: 'getters' | 'all'): string[] {
+  const withoutObjectPrototype = listPrototypes(value).slice(0, -1);
+  const members = withoutObjectPrototype.flatMap((prototype) =>
+    Object.entries(Object.getOwnPropertyDescriptors(prototype)),
+  );
+  return members.flatMap(([name, { get }]) => (wanted === 'all' || get !== undefined ? name : []));
+}
+
+/** Whether the object has a class other than `Object`. */
+export function isInstance(value: object): boolean {
+  const prototype = Object.getPrototypeOf(value);
+  return prototype !== null && Object.getPrototypeOf(prototype) !== null;
+}
+
+export const getClassName = (value: object): string => String(value.constructor?.name ?? 'Object');
+
+/** For example `Object`, `Map` or `Response`. */
+export const getTag = (value: unknown): string =>
+  Object.prototype.toString.call(value).slice(8, -1);
+
+export const hasToJson = (value: unknown): value is { toJSON(key: string): unknown } =>
+  typeof (value as { readonly toJSON?: unknown } | null | undefined)?.toJSON === 'function';

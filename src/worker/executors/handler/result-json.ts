@@ -1,0 +1,121 @@
+/*
+ * A result must be JSON, like an input. But the handler has done its work by then, so the result is
+ * converted where its meaning is clear. For example, `return row` sends what the row's `toJSON`
+ * returns. Whatever is left over is refused by the check that inputs have.
+ */
+import { types } from 'node:util';
+import { explainNonJson, findLostGetter } from '../../../client/tasks/check-input.js';
+import { MAX_JSON_DEPTH } from '../../../model/task.js';
+import { getTag, hasToJson, isInstance } from '../../../model/util/class-members.js';
+import { isError } from '../describe-thrown.js';
+import type { SecretMask } from '../secret-mask.js';
+import { describeLostPart, isCollection, isThenable, toLossError } from './json-loss.js';
+import { instances } from './steps/restored-values.js';
+import { toErrorJson } from './steps/stored-errors.js';
+
+type Fields = Record<string, unknown>;
+
+/** Returns JSON or bytes. Throws a TypeError that names the part which cannot travel. */
+export function toResultJson(value: unknown, getMask: () => SecretMask): unknown {
+  // PERF: most results need no copy.
+  if (types.isUint8Array(value) || explainNonJson('value', value) === null) return value;
+  if (isCode(value)) return value;
+
+  const json = new ResultConverter(getMask).convert(value) ?? null;
+  const problem = explainNonJson('value', json);
+  if (problem !== null) throw new TypeError(problem);
+  return json;
+}
+
+class ResultConverter {
+  readonly #getMask: () => SecretMask;
+  /** The keys, and the objects, that lead from the root to the part that is being converted. */
+  readonly #path: string[] = [];
+  readonly #parents: unknown[] = [];
+
+  constructor(getMask: () => SecretMask) {
+    this.#getMask = getMask;
+  }
+
+  /** Returns a part unchanged if there is no conversion for it. */
+  convert(part: unknown): unknown {
+    // Applications give bigints a `toJSON` in order to send them as strings.
+    if (typeof part === 'bigint' && hasToJson(part)) return part.toJSON('');
+    if (typeof part !== 'object' || part === null) return part;
+    if (types.isBoxedPrimitive(part)) return part.valueOf();
+
+    if (Buffer.isBuffer(part))
+      throw this.#refuse('is a Buffer: convert it to base64, or return only the Buffer');
+    if (types.isDate(part) && Number.isNaN(+part)) throw this.#refuse('is an invalid Date');
+    if (isError(part)) return toErrorJson(part, this.#getMask());
+    if (types.isTypedArray(part)) return [...part];
+    // `() => fetch(url)` returns a Response that nobody wants.
+    if (getTag(part) === 'Response') return {};
+    if (!hasToJson(part)) return this.#convertObject(part);
+
+    const json = part.toJSON(this.#path.at(-1) ?? '');
+    const isInnerValue = json !== part && hasToJson(json);
+    if (typeof json !== 'object' || json === null) return json;
+    return isInnerValue ? this.convert(json) : this.#copyFields(json, part);
+  }
+
+  #convertObject(object: object): unknown {
+    if (isThenable(object)) throw this.#refuse('is a promise: await it');
+    if (isCollection(object)) throw toLossError(this.#formatPath() + describeLostPart(object));
+    if (Array.isArray(object)) return this.#copyFields(object, object);
+
+    const hasFields = Object.keys(object).length > 0;
+    // A step has reduced its instance to data already, and a handler may pass that data on.
+    if (hasFields && instances.has(object)) return this.#copyFields(object, object);
+
+    const hasOnlyHiddenData = !hasFields && getTag(object) !== 'Object';
+    if (hasOnlyHiddenData || findLostGetter(object) !== undefined) return object;
+    return this.#copyFields(object, object);
+  }
+
+  /** `owner` is `object` itself, or else the instance whose `toJSON` has returned `object`. */
+  #copyFields(object: object, owner: object): unknown {
+    if (this.#parents.includes(owner)) throw this.#refuse('is circular: leave it out');
+    if (this.#parents.length === MAX_JSON_DEPTH)
+      throw this.#refuse(`nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`);
+    if (object !== owner && (isCollection(object) || isThenable(object)))
+      return this.#convertObject(object);
+
+    this.#parents.push(owner);
+    const copy = Array.isArray(object)
+      ? Array.from(object, (item, index) => this.#convertField(String(index), item) ?? null)
+      : Object.fromEntries(
+          listSentFields(object as Fields, owner).map(([key, field]) => [
+            key,
+            this.#convertField(key, field),
+          ]),
+        );
+    this.#parents.pop();
+    return copy;
+  }
+
+  #convertField(key: string, field: unknown): unknown {
+    if (isCode(field)) return undefined;
+    this.#path.push(key);
+    const converted = this.convert(field);
+    this.#path.pop();
+    return converted;
+  }
+
+  #formatPath(): string {
+    return this.#path.map((key) => `.${key}`).join('');
+  }
+
+  #refuse(reason: string): TypeError {
+    return new TypeError(`value${this.#formatPath().slice(0, 120)} ${reason}`);
+  }
+}
+
+/** Functions and symbols hold no data, so a result leaves them out. */
+const isCode = (part: unknown): boolean => typeof part === 'function' || typeof part === 'symbol';
+
+/** A promise in a field of an instance is an ORM's lazy relation, and not a forgotten `await`. */
+function listSentFields(object: Fields, owner: object): [string, unknown][] {
+  const fields = Object.entries(object);
+  return isInstance(owner) ? fields.filter(([, field]) => !isThenable(field)) : fields;
+}

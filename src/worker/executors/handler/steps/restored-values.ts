@@ -1,0 +1,230 @@
+/*
+ * Rebuilds the value of a step from its JSON and its parts (stored-values.ts).
+ *
+ * A property that could not be stored becomes a *marker*, which fails the task when it is used. For
+ * example, a step may return the Response of `fetch`, but reading its `status` afterwards fails
+ * instead of giving undefined. An instance of a class gets a prototype of markers in place of its
+ * class.
+ */
+import { hasToJson } from '../../../../model/util/class-members.js';
+import { isError } from '../../describe-thrown.js';
+import { codedError } from '../../errors.js';
+import type { StoredError } from './stored-errors.js';
+import { KINDS } from './value-kinds.js';
+
+export type Path = readonly (string | number)[];
+export type Fields = Record<PropertyKey, unknown>;
+
+/** The object that has lost something: its class, and the step that returned it first. */
+interface Origin {
+  readonly className: string;
+  readonly step: string;
+}
+
+/** Properties of a single object that were not stored. */
+export interface Loss extends Origin {
+  readonly lost: readonly string[];
+}
+
+/** What all instances of a class have lost. */
+export interface Shape extends Origin {
+  readonly getters: readonly string[];
+  readonly methods: readonly string[];
+  /** Whether the stored fields are what the instance means in JSON. */
+  readonly hasToJson: boolean;
+  /** The `Symbol.toStringTag` of an object such as a Response. */
+  readonly tag?: string;
+}
+
+/**
+ * An instance whose `toJSON` returns no object, such as an ObjectId. `text` is the instance in a
+ * template, and `value` is the instance in a comparison. Each is missing if it equals the JSON, and
+ * null if the instance has none.
+ */
+export interface Scalar {
+  readonly text?: string | null;
+  readonly value?: string | number | null;
+}
+
+export type Part =
+  | Loss
+  | { readonly shape: Shape }
+  | { readonly scalar: Scalar }
+  /** A name in KINDS, `undefined`, `bigint`, or `dictionary` for an object without a prototype. */
+  | { readonly kind: string }
+  | { readonly error: StoredError; readonly hasToJson: boolean }
+  | { readonly number: string }
+  | { readonly bigint: string };
+/** Equal parts, such as the getters of many rows, are stored once. */
+export type StoredPart = Part & { readonly paths: Path[] };
+
+/** The names under which lost symbols are stored. */
+export const SYMBOLS = new Map<string, symbol>(
+  [Symbol.iterator, Symbol.asyncIterator, Symbol.toPrimitive].map((symbol) => [
+    String(symbol),
+    symbol,
+  ]),
+);
+
+/**
+ * What restored objects have lost. If a later step returns such an object, the error must still
+ * name the step that originally lost the parts.
+ */
+export const losses = new WeakMap<object, Loss>();
+export const instances = new WeakMap<
+  object,
+  { readonly shape: Shape; readonly path: Path; readonly scalar?: Scalar }
+>();
+
+export interface RestoreOptions {
+  restoreError(stored: StoredError): unknown;
+  /** A marker calls this before it throws. */
+  onLostPartRead(step: string, error: Error): void;
+}
+
+export const formatPath = (path: Path): string => path.map((key) => `.${key}`).join('');
+
+/** Puts the parts into `json`, which it changes. */
+export function restoreParts(
+  json: unknown,
+  parts: readonly StoredPart[],
+  options: RestoreOptions,
+): unknown {
+  const places = parts.flatMap(({ paths, ...part }) => {
+    const restore = createRestorer(part, options);
+    return paths.map((path) => ({ path, restore, rank: getRank(part) }));
+  });
+  // A Map is built from entries that are complete already, so the deepest parts come first.
+  places.sort((a, b) => b.path.length - a.path.length || a.rank - b.rank);
+
+  const root: Fields = { json };
+  for (const { path, restore } of places) {
+    let parent = root;
+    let key: PropertyKey = 'json';
+    for (const next of path) {
+      if (!Object.hasOwn(parent, key)) throw new TypeError(`it lacks value${formatPath(path)}`);
+      parent = parent[key] as Fields;
+      key = next;
+    }
+    // JSON leaves out a field that is undefined, and its name may be `__proto__`.
+    if (Object.hasOwn(parent, key)) parent[key] = restore(parent[key], path);
+    else setField(parent, key, restore(undefined, path));
+  }
+  return root['json'];
+}
+
+/** Among the parts of one place, those that create an object come before those that mark it. */
+const getRank = (part: Part): number => ('lost' in part || 'shape' in part ? 1 : 0);
+
+type Restorer = (json: unknown, path: Path) => unknown;
+
+function createRestorer(part: Part, options: RestoreOptions): Restorer {
+  if ('lost' in part) return (json, path) => addMarkers(json as object, part, path, options);
+  if ('shape' in part) return createInstanceRestorer(part.shape, options);
+  if ('scalar' in part) return (json) => restoreScalar(json, part.scalar);
+  if ('number' in part) return () => Number(part.number);
+  if ('bigint' in part) return () => BigInt(part.bigint);
+  if ('error' in part)
+    return (json) => {
+      const error = options.restoreError(structuredClone(part.error));
+      return part.hasToJson && isError(error) ? withJson(error, json) : error;
+    };
+
+  if (part.kind === 'undefined') return () => undefined;
+  if (part.kind === 'bigint') return (json) => BigInt(json as string);
+  if (part.kind === 'dictionary') return (json) => Object.setPrototypeOf(json, null);
+  return (json) => KINDS[part.kind]?.restore(json as never);
+}
+
+/** Gives an error the fields and the result of its own `toJSON`. */
+function withJson(error: Error, json: unknown): Error {
+  const fields = typeof json === 'object' && json !== null ? json : {};
+  for (const [name, value] of Object.entries(fields)) {
+    if (!(name in error)) Object.assign(error, { [name]: value });
+  }
+  return Object.defineProperty(error, 'toJSON', { value: () => json, configurable: true });
+}
+
+/** The scalars of restored instances, until their shapes are restored. */
+const scalars = new WeakMap<object, Scalar>();
+
+function restoreScalar(json: unknown, scalar: Scalar): object {
+  const { text = String(json), value = json } = scalar;
+  const instance = {};
+  defineHidden(instance, 'toJSON', () => json);
+  if (text !== null) defineHidden(instance, 'toString', () => text);
+  if (value !== null) defineHidden(instance, 'valueOf', () => value);
+  defineHidden(instance, Symbol.toPrimitive, undefined);
+  scalars.set(instance, scalar);
+  return instance;
+}
+
+/** PERF: a row of an ORM has a hundred methods, so all rows of a value share their markers. */
+function createInstanceRestorer(shape: Shape, options: RestoreOptions): Restorer {
+  const fail = (instance: object, name: string): never =>
+    failOnUse(shape, [...(instances.get(instance)?.path ?? []), name], options);
+
+  const { prototype } = Object.defineProperty(class {}, 'name', { value: shape.className });
+  for (const name of shape.getters) defineMarker(prototype, name, (self) => fail(self, name));
+  for (const name of shape.methods)
+    defineHidden(prototype, SYMBOLS.get(name) ?? name, function (this: object) {
+      fail(this, name);
+    });
+  if (shape.tag !== undefined) defineHidden(prototype, Symbol.toStringTag, shape.tag);
+  if (shape.hasToJson)
+    defineHidden(prototype, 'toJSON', function (this: object) {
+      return { ...this };
+    });
+
+  return (json, path) => {
+    const scalar = hasToJson(json) ? scalars.get(json) : undefined;
+    instances.set(json as object, { shape, path, ...(scalar && { scalar }) });
+    return Object.setPrototypeOf(json, prototype);
+  };
+}
+
+function addMarkers(target: object, loss: Loss, path: Path, options: RestoreOptions): object {
+  losses.set(target, loss);
+  for (const name of loss.lost)
+    defineMarker(target, name, () => failOnUse(loss, [...path, name], options));
+  return target;
+}
+
+/**
+ * Markers are not enumerable, so a copy such as `{ ...value }` skips them, like a class's getters.
+ */
+function defineMarker(target: object, name: string, fail: (self: object) => never): void {
+  const key = SYMBOLS.get(name) ?? name;
+  Object.defineProperty(target, key, {
+    enumerable: false,
+    configurable: true,
+    get() {
+      fail(this);
+    },
+    set(value) {
+      setField(this, key, value);
+    },
+  });
+}
+
+function failOnUse({ step, className }: Origin, path: Path, options: RestoreOptions): never {
+  const error = codedError(
+    'invalidStep',
+    `the handler reads value${formatPath(path).slice(-200)} of step '${step}', but JSON has lost that part of the ${className}: read it inside the step, and return it as plain data. A retry runs that step again`,
+  );
+  options.onLostPartRead(step, error);
+  throw error;
+}
+
+function setField(target: object, key: PropertyKey, value: unknown): void {
+  Object.defineProperty(target, key, {
+    value,
+    enumerable: true,
+    writable: true,
+    configurable: true,
+  });
+}
+
+function defineHidden(target: object, key: PropertyKey, value: unknown): void {
+  Object.defineProperty(target, key, { value, writable: true, configurable: true });
+}

@@ -1,0 +1,100 @@
+/** Python gets the order of its keys, its floats and its integers on every path. */
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { promisify } from 'node:util';
+import { startAgent } from '../../../src/agent/index.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+import { freePorts } from '../../support/processes.js';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
+
+t.setTimeout(0);
+
+const TASKS = `from quorate import *
+
+@handler
+def echo(input, context): return input
+
+@handler
+def show(input, context): return repr(input)
+
+@handler
+def checkpoint(input, context):
+    if context.attempt > 1: return repr(context.get_checkpoint("value"))
+    context.set_checkpoint("value", input)
+    raise RetryAfterError("later", 0)
+
+@handler
+def chunk(input, context): context.emit(input)
+
+@handler
+def gather(input, context): return [repr(result.value) for result in context.results()]
+
+@batched(size=2, wait="1ms")
+def batch(inputs, context): return inputs
+`;
+
+const CLIENT = `from quorate.client import QuorateClient
+client = QuorateClient()
+
+def read_chunk(value):
+    return next(event.value for event in client.stream(client.submit("chunk", value).id))
+
+def read_dependencies(id, value):
+    tasks = [
+        {"id": "one", "name": "echo", "input": value},
+        {"id": "many", "name": "echo", "array": {"inputs": [value]}},
+        {"id": "all", "name": "gather", "depends_on": ["one", "many"]},
+    ]
+    client.submit_workflow(tasks, id=id)
+    return client.wait_for(id + ":all").value
+
+small = {"42": 1.0, "7": 0.5, "value": [1234567890123456300, 1e18, 10**18, -0.0, 'a "b" }\\n']}
+for index, value in enumerate([small, 2.0, [small] * 200]):
+    [submitted] = client.submit_many([{"name": "echo", "input": value}])
+    arrived = {
+        "input": client.run("show", value),
+        "result": repr(client.run("echo", value)),
+        "submit_many": repr(client.wait_for(submitted.id).value),
+        "batch": repr(client.run("batch", value)),
+        "checkpoint": client.run("checkpoint", value),
+        "chunk": repr(read_chunk(value)),
+        **dict(zip(["dependency", "array"], read_dependencies(f"w{index}", value))),
+    }
+    print(len(arrived), {path: text[:200] for path, text in arrived.items() if text != repr(value)})
+`;
+
+t.test('values keep their text between Python clients and handlers', NEEDS_PYTHON, async (t) => {
+  const folder = temporary(t);
+  const file = join(folder, 'tasks.py');
+  writeFileSync(file, TASKS);
+  const [port] = await freePorts(1);
+  const { client, address, token, close } = await startAgent({
+    dataDir: join(folder, 'data'),
+    listen: `127.0.0.1:${port}`,
+    handlers: pathToFileURL(file),
+    worker: { python: PYTHON, processes: 1 },
+    logger: silentLogger,
+  });
+  t.teardown(() => close({ timeout: 0 }));
+
+  const env = {
+    ...process.env,
+    PYTHONPATH: join(packageRoot(), 'dist/python'),
+    QUORATE_MANAGERS: address,
+    QUORATE_TOKEN: token,
+  };
+  const { stdout } = await promisify(execFile)(PYTHON, ['-c', CLIENT], { env });
+  t.equal(stdout, '8 {}\n'.repeat(3));
+
+  const numbers = [1234567890123456300n, 10n ** 18n, 1e18, 2 ** 60];
+  t.equal(
+    await client.run('show', numbers),
+    '[1234567890123456300, 1000000000000000000, 1e+18, 1.152921504606847e+18]',
+  );
+  t.strictSame(await client.run('echo', numbers), numbers);
+});

@@ -14,6 +14,7 @@ import { readPayload } from '../../../src/cluster/state/tasks/payloads.js';
 import { parseAddressBook } from '../../../src/manager/membership/address-book.js';
 import { restoreState } from '../../../src/manager/replica/load-state.js';
 import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
+import { isTaskEvent } from '../../../src/model/tasks/kind.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/read-identity.js';
 import { listRecords } from '../../support/cluster/live-records.js';
@@ -83,7 +84,7 @@ export async function dumpDirectory(directory: string): Promise<unknown> {
     checkInvariants(state);
 
     const changes = changesIn(state.recorder.all, finished);
-    const ids = new Set(changes.filter(({ kind }) => kind === 'task').map(({ id }) => taskId(id)));
+    const ids = new Set(changes.filter(isTaskEvent).map(({ id }) => taskId(id)));
     const { tokens, nodeOwners, cas, recoveryKey } = state.access;
     const {
       nowMs,

@@ -6,18 +6,15 @@
 import { existsSync } from 'node:fs';
 import { readStoreCredentials } from '../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../backups/keys.js';
-import { clusterDigest } from '../client/access/fetch-ca.js';
-import { createRecoveryKey } from '../manager/keys/recovery-key.js';
 import { formatStore } from '../model/backups/store.js';
 import type { BackupStoreResponse } from '../protocol/backups/store-schemas.js';
 import { QuorateError } from '../protocol/errors.js';
-import { randomString, systemRandom } from '../shared/random.js';
 import { print } from '../terminal/output.js';
 import type { ClusterApi } from './api.js';
 import type { BackupsSection } from './cluster-file.js';
 import { describeStoreChange, planStore, type StoreChange } from './plan/backup-store.js';
 import type { ClusterFacts, LedCluster } from './plan/facts.js';
-import { getKeyFolder, readGivenOrSavedKeys, saveRecoveryKey } from './recovery-keys.js';
+import { addRecoveryKey, getKeyFolder, readGivenOrSavedKeys } from './recovery-keys.js';
 
 export interface StoreContext {
   readonly backups: BackupsSection | null;
@@ -77,10 +74,7 @@ async function createKey({ recoveryKeyFiles: [file] }: StoreContext, clusterId: 
   const [given] = file !== undefined && existsSync(file) ? readGivenOrSavedKeys([file]) : [];
   if (given !== undefined) return toPublicKey(given);
 
-  const { text, publicKey } = createRecoveryKey();
-  // The folder may already have an earlier key of this cluster, which older backups need.
-  const name = `${clusterDigest(clusterId)}-${randomString(systemRandom, 4)}`;
-  const advice = await saveRecoveryKey(text, file, name);
+  const { publicKey, advice } = await addRecoveryKey(clusterId, file);
   print(`The cluster had no recovery key, so it gets one: ${advice}.`);
   return publicKey;
 }

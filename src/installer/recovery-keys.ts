@@ -4,6 +4,9 @@ import { join } from 'node:path';
 import { syncPath } from '../../system/sync.js';
 import { parseRecoveryKeys } from '../backups/keys.js';
 import { readTextFile } from '../shared/text-file.js';
+import { clusterDigest } from '../client/access/fetch-ca.js';
+import { createRecoveryKey } from '../manager/keys/recovery-key.js';
+import { randomString, systemRandom } from '../shared/random.js';
 import { requireUserDirectory } from '../shared/user-directories.js';
 import { UsageError } from '../terminal/exit.js';
 import { createTokenFile } from '../terminal/token-file.js';
@@ -48,4 +51,12 @@ export async function saveRecoveryKey(
   createTokenFile(path).write(key);
   await syncPath(path);
   return `the recovery key is in ${path} on this computer. Keep a copy in a safe place, apart from the backups`;
+}
+
+/** Creates and saves a key for a cluster that exists already. `advice` says where the key is. */
+export async function addRecoveryKey(clusterId: string, file?: string) {
+  const { text, publicKey } = createRecoveryKey();
+  // The folder may already have an earlier key of this cluster, which older backups need.
+  const name = `${clusterDigest(clusterId)}-${randomString(systemRandom, 4)}`;
+  return { publicKey, advice: await saveRecoveryKey(text, file, name) };
 }

@@ -5,7 +5,7 @@ import { pluralize } from '../model/text/counts.js';
 
 /** This does not apply to an independent copy, which gets new tokens and a new recovery key. */
 export const LOST_CHANGES_CHECK =
-  'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.';
+  'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, and have not chosen a new key in this restore, new backups use the old key until you run quorate backup key again.';
 
 /** Returns one paragraph for each check. `counts` is absent if the tasks were not counted. */
 export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {

@@ -1,6 +1,7 @@
 import { Command, Option } from 'commander';
 import { shell } from '../../model/text/shell.js';
 import { UsageError } from '../../terminal/exit.js';
+import { type NextKey, nextKeyOption } from '../../terminal/next-key.js';
 import { continueOnOutputError } from '../../terminal/output.js';
 import { readCredentials } from '../../terminal/token-file.js';
 import { recoveryKeyOption } from '../lib/access/recovery-key.js';
@@ -27,6 +28,7 @@ interface ApplyFlags extends Flags {
   readonly withSecrets?: boolean;
   readonly lost?: string[];
   readonly skipCheck?: string[];
+  readonly nextKey?: NextKey;
   readonly yes?: boolean;
 }
 
@@ -97,6 +99,7 @@ const apply = (): Command =>
       "with --restore: do not check that the service finds this volume's restored dump (repeatable)",
       collect,
     )
+    .addOption(nextKeyOption('with --restore').conflicts('drill'))
     .option('--yes', 'with --restore: confirm that the old cluster is off for good')
     .option(
       '--update-credentials',
@@ -180,8 +183,15 @@ const login = (): Command =>
     });
 
 function toRestoreOptions(flags: ApplyFlags) {
-  const { restore, backup, cluster, drill, withSecrets, lost, skipCheck } = flags;
-  const restoreFlags = { backup, cluster, drill, lost, 'skip-check': skipCheck };
+  const { restore, backup, cluster, drill, withSecrets, lost, skipCheck, nextKey } = flags;
+  const restoreFlags = {
+    backup,
+    cluster,
+    drill,
+    lost,
+    'skip-check': skipCheck,
+    'next-key': nextKey,
+  };
   const stray = Object.entries(restoreFlags).find(([, value]) => value !== undefined);
   if (restore !== true && stray !== undefined)
     throw new UsageError(`--${stray[0]} needs --restore`);
@@ -194,6 +204,7 @@ function toRestoreOptions(flags: ApplyFlags) {
     clusterId: cluster,
     isDrill: drill === true,
     withSecrets: withSecrets === true,
+    nextKey,
     lostNodes: lost ?? [],
     uncheckedVolumes: skipCheck ?? [],
     confirm: (question: string) => confirm(question, flags),

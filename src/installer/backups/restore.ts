@@ -2,15 +2,20 @@
 
 import { existsSync } from 'node:fs';
 import { readStoreCredentials } from '../../backups/credentials.js';
+import { toPublicKey, toRecipient } from '../../backups/keys.js';
 import type { ObjectStore } from '../../backups/object-store.js';
+import { findBackupWithOtherKey } from '../../backups/replaced-key.js';
 import { openStore } from '../../backups/store.js';
 import { clusterDigest } from '../../client/access/fetch-ca.js';
 import type { BackupHeader } from '../../manager/backups/header.js';
+import { findFileWithOtherKey } from '../../manager/backups/newer-files.js';
 import { parseAddressBook } from '../../manager/membership/address-book.js';
 import { DEFAULT_BACKUP_EVERY_MS, DEFAULT_REGION } from '../../model/backups/store.js';
 import type { AtMostOnceCounts } from '../../model/tasks/attempts.js';
 import { systemClock } from '../../shared/clock.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import { chooseNextKey, type NextKey } from '../../terminal/next-key.js';
+import { print } from '../../terminal/output.js';
 import { getShellRegion } from '../backup-store.js';
 import type { BackupsSection, ClusterFile } from '../cluster-file.js';
 import { refuseIfAny } from '../errors.js';
@@ -20,7 +25,7 @@ import type { Host } from '../machines/host.js';
 import type { Reached, RestoreRecord } from '../plan/facts.js';
 import { makePlan } from '../plan/make-plan.js';
 import type { Plan, Situation } from '../plan/plan.js';
-import { getKeyFolder, readGivenOrSavedKeys } from '../recovery-keys.js';
+import { addRecoveryKey, getKeyFolder, readGivenOrSavedKeys } from '../recovery-keys.js';
 import { findOldManagers } from './old-managers.js';
 import {
   checkContinuation,
@@ -36,6 +41,8 @@ import { fetchFromStore, findNewest, openFromFile, type RestoreSource } from './
 export interface RestoreOptions extends RestoreRequest {
   /** Whether a drill gets the values of secrets. A real restore always gets them. */
   readonly withSecrets: boolean;
+  /** The value of --next-key. */
+  readonly nextKey?: NextKey | undefined;
   /** The workers that are not in the file, and that the user has declared lost with --lost. */
   readonly lostNodes: readonly string[];
   /** The names from --skip-check. */
@@ -70,12 +77,15 @@ export class Restore {
   /** Whether the latest plan has found signs that the old cluster is still running. */
   #mayBeAlive = false;
   #isConfirmed = false;
+  /** Undefined until the user has chosen, or it is known that there is nothing to choose. */
+  #nextKey: NextKey | undefined;
 
   /** Throws if the user has not given what every restore needs. */
   constructor(options: RestoreOptions, file: ClusterFile, recoveryKeyFiles: readonly string[]) {
     const { backup } = options;
     this.options = options;
     this.#file = file;
+    this.#nextKey = options.nextKey;
     this.#backupFile = backup !== undefined && existsSync(backup) ? backup : null;
 
     if (file.backups === null && this.#backupFile === null) {
@@ -180,12 +190,33 @@ export class Restore {
 
   /**
    * If the plan has listed signs that the old cluster is alive, asks the user whether that cluster
-   * is off for good. Ends the run unless the user says yes.
+   * is off for good. Ends the run unless the user says yes. Also asks which recovery key the
+   * cluster should use, if the key of the backup was replaced.
    */
   async confirm(): Promise<void> {
+    // A run that continues a restore opens no backup.
+    if (this.#source !== null && !this.options.isDrill)
+      this.#nextKey ??= await chooseNextKey(await this.#findNewerKey(this.#source));
+
     if (!this.#mayBeAlive || this.#isConfirmed) return;
     this.#isConfirmed = await this.options.confirm('Is the old cluster off for good?');
     if (!this.#isConfirmed) throw new ExitError(EXIT.failed);
+  }
+
+  async #findNewerKey({ header, recoveryKey }: RestoreSource): Promise<string | null> {
+    const recipient = toRecipient(toPublicKey(recoveryKey));
+    const inStore = this.usesStore
+      ? await this.#readStore((store) => findBackupWithOtherKey(store, header, recipient))
+      : null;
+    if (inStore !== null || this.#backupFile === null) return inStore;
+    return findFileWithOtherKey(this.#backupFile, header, recoveryKey);
+  }
+
+  /** Returns the public half of a new key, which is on the user's disk before the cluster has it. */
+  async #createNextKey(clusterId: string): Promise<string> {
+    const { publicKey, advice } = await addRecoveryKey(clusterId);
+    print(`The restored cluster gets a new key: ${advice}.`);
+    return publicKey;
   }
 
   /** Puts the backup into the data directory of the founder. The caller starts its unit. */
@@ -213,6 +244,7 @@ export class Restore {
       read(),
       record.isDrill,
       needsKey ? recoveryKey : null,
+      this.#nextKey === 'new' ? await this.#createNextKey(record.clusterId) : null,
     );
     this.atMostOnce = atMostOnce;
     // The checklist needs these counts, and a later run may be the one that prints the checklist.

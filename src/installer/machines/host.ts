@@ -309,13 +309,15 @@ ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#dataDir} --json`;
     backup: Readable,
     isDrill: boolean,
     recoveryKey: string | null,
+    nextPublicKey: string | null,
   ): Promise<{ readonly cluster: string; readonly atMostOnce?: AtMostOnceCounts }> {
     const folder = `${DATA_ROOT}/restore`;
     const mode = isDrill ? '--with-secrets' : '--take-over';
     // Without --take-over, `quorate restore` makes an independent copy, which is called a drill.
     const flags = recoveryKey === null ? '' : `${mode} --recovery-key-file /dev/stdin`;
+    const keyFlag = nextPublicKey === null ? '' : `--next-public-key ${nextPublicKey}`;
     // A manager's user cannot open a pipe that belongs to root, so `cat` makes a pipe of that user.
-    const command = `cat | ${CURRENT}/quorate restore $part/backup --data-dir ${this.#dataDir} --name ${this.machine.name} ${flags} --json`;
+    const command = `cat | ${CURRENT}/quorate restore $part/backup --data-dir ${this.#dataDir} --name ${this.machine.name} ${flags} ${keyFlag} --json`;
 
     // Like an upload, the script does not hold its lock while it waits for its input.
     const script = `rm -rf ${folder}.*; part=$(mktemp -d ${folder}.XXXXXX)

@@ -110,7 +110,11 @@ export interface RestoreOptions {
    * it gets a new CA. By default the result is an independent cluster with a new id, a new CA, and
    * no tokens or nodes.
    */
-  readonly takeOver?: { readonly cas: readonly CertificateAuthority[] | null };
+  readonly takeOver?: {
+    readonly cas: readonly CertificateAuthority[] | null;
+    /** The public half of a recovery key that replaces the key of the backup. */
+    readonly nextPublicKey?: string | undefined;
+  };
   /** The values to give back to the secrets. Default: none. */
   readonly secrets?: SecretValues | null;
   readonly random: Random;
@@ -269,6 +273,9 @@ function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
     commands.push({ type: 'addCa', ca, after: previousCa });
     previousCa = ca.certificate;
   }
+  // As a part of the timeline's first entries, this precedes the first backup.
+  if (takeOver?.nextPublicKey !== undefined)
+    commands.push({ type: 'setRecoveryKey', publicKey: takeOver.nextPublicKey });
 
   const collect = (key: string, value: Uint8Array): void => {
     // Unfinished tasks are stored in *packs* of many tasks, whose keys all have this prefix.

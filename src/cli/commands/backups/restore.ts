@@ -9,11 +9,12 @@
  * manager/bootstrap/restore.ts.
  */
 import { hostname } from 'node:os';
-import { Command } from 'commander';
+import { Command, Option } from 'commander';
 import { getStartCommand } from '../../../agent/files.js';
 import { findLeftVolumes, findVolumesDir } from '../../../agent/volumes-dir.js';
 import { type Backup, openBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
+import { findFileWithOtherKey } from '../../../manager/backups/newer-files.js';
 import type { SecretValues } from '../../../manager/backups/secrets.js';
 import {
   decryptCas,
@@ -23,7 +24,7 @@ import {
   readStoredCas,
   restore,
 } from '../../../manager/bootstrap/restore.js';
-import { decrypt } from '../../../manager/keys/recovery-key.js';
+import { createRecoveryKey, decrypt } from '../../../manager/keys/recovery-key.js';
 import { parseAddressBook } from '../../../manager/membership/address-book.js';
 import type { CertificateAuthority } from '../../../model/access/credentials.js';
 import { describeUnset } from '../../../model/secret.js';
@@ -31,6 +32,7 @@ import { shell } from '../../../model/text/shell.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
+import { chooseNextKey, type NextKey, nextKeyOption } from '../../../terminal/next-key.js';
 import { print, printResult, printStderr } from '../../../terminal/output.js';
 import { LOST_CHANGES_CHECK, listTaskChecks } from '../../../terminal/restore-checks.js';
 import { withFirstCredentials } from '../../lib/access/first-credentials.js';
@@ -56,6 +58,8 @@ interface Flags extends StoreFlags, ChoiceFlags {
   readonly recoveryKeyFile?: readonly string[];
   readonly takeOver?: boolean;
   readonly withSecrets?: boolean;
+  readonly nextKey?: NextKey;
+  readonly nextPublicKey?: string;
   readonly replace?: boolean;
   readonly out?: string;
   readonly yes?: boolean;
@@ -66,7 +70,8 @@ interface Flags extends StoreFlags, ChoiceFlags {
 interface PreparedRestore {
   readonly backup: Backup;
   readonly managerName: string;
-  readonly hasKey: boolean;
+  /** The key that opens the backup. If the backup has nothing encrypted, it is any given key. */
+  readonly key: string | null;
   /** Each of these is null if the backup lacks it, or if the user gave no key. */
   readonly cas: readonly CertificateAuthority[] | null;
   readonly secrets: SecretValues | null;
@@ -107,6 +112,9 @@ export const command = (): Command =>
       '--with-secrets',
       'also restore the secrets when you restore an independent copy. This needs the recovery key',
     )
+    .addOption(nextKeyOption('with --take-over'))
+    // `quorate cluster apply` creates the key itself, so that no machine sees the private half.
+    .addOption(new Option('--next-public-key <key>').hideHelp().conflicts('nextKey'))
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(run);
@@ -117,6 +125,8 @@ async function run(source: string, flags: Flags, self: Command): Promise<void> {
   const { takeOver, withSecrets, out, recoveryKeyFile } = flags;
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
+  if (takeOver !== true && flags.nextKey !== undefined)
+    throw new UsageError('--next-key needs --take-over. An independent copy always gets a new key');
   if (withSecrets === true && recoveryKeyFile === undefined)
     throw new UsageError(
       '--with-secrets: only the recovery key opens them: add --recovery-key-file',
@@ -126,11 +136,24 @@ async function run(source: string, flags: Flags, self: Command): Promise<void> {
   if (isFile) refuseFlags(self, STORE_FLAGS, 'is for a store (s3://BUCKET/PREFIX), not for a file');
 
   const keys = readRecoveryKeys(recoveryKeyFile);
-  if (isFile) return restoreFile(source, keys, flags);
-  return withDownloadedBackup(source, keys, flags, (file) => restoreFile(file, keys, flags));
+  if (isFile)
+    return restoreFile(source, keys, flags, async ({ backup, key }) =>
+      key === null ? null : findFileWithOtherKey(source, backup.header, key),
+    );
+  return withDownloadedBackup(source, keys, flags, (file, findNewerKey) =>
+    restoreFile(file, keys, flags, findNewerKey),
+  );
 }
 
-async function restoreFile(file: string, keys: readonly string[], flags: Flags): Promise<void> {
+/** Resolves with the name of a newer backup that has another recovery key, or with null. */
+type NewerKeyFinder = (prepared: PreparedRestore) => Promise<string | null>;
+
+async function restoreFile(
+  file: string,
+  keys: readonly string[],
+  flags: Flags,
+  findNewerKey: NewerKeyFinder,
+): Promise<void> {
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes, keys)).catch(
     rethrowReadError(file),
   );
@@ -141,8 +164,9 @@ async function restoreFile(file: string, keys: readonly string[], flags: Flags):
   const prepared = { backup, managerName, ...decryptHeader(header, keys) };
   if (flags.json !== true) print(formatBackup(header, bytes));
 
-  if (flags.takeOver === true) await takeOverCluster(prepared, flags);
-  else await restoreCopy(prepared, flags);
+  if (flags.takeOver !== true) return restoreCopy(prepared, flags);
+  const nextKey = flags.nextKey ?? (await chooseNextKey(await findNewerKey(prepared)));
+  await takeOverCluster(prepared, flags, nextKey);
 }
 
 function decryptHeader(header: BackupHeader, keys: readonly string[]) {
@@ -150,8 +174,8 @@ function decryptHeader(header: BackupHeader, keys: readonly string[]) {
   const matchingKey = keys.find((key) => encrypted && decrypt(key, encrypted) !== null);
   // If no key matches, decrypting with the first key throws the error that the user should see.
   const key = matchingKey ?? keys[0];
-  if (key === undefined) return { hasKey: false, cas: null, secrets: null };
-  return { hasKey: true, cas: decryptCas(header, key), secrets: decryptSecrets(header, key) };
+  if (key === undefined) return { key: null, cas: null, secrets: null };
+  return { key, cas: decryptCas(header, key), secrets: decryptSecrets(header, key) };
 }
 
 async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<void> {
@@ -184,10 +208,16 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
   printResult(flags, event, lines.join('\n'));
 }
 
-async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise<void> {
+async function takeOverCluster(
+  prepared: PreparedRestore,
+  flags: Flags,
+  nextKey: NextKey,
+): Promise<void> {
   const { backup, managerName, secrets } = prepared;
   const cas = prepared.cas ?? (await findCasOrConfirmLoss(prepared, flags));
-  const restored = await fillDataDir(prepared, flags, { takeOver: { cas }, secrets });
+  const newKey = nextKey === 'new' ? createRecoveryKey() : null;
+  const takeOver = { cas, nextPublicKey: newKey?.publicKey ?? flags.nextPublicKey };
+  const restored = await fillDataDir(prepared, flags, { takeOver, secrets });
   const { directory, timeline } = restored;
 
   for (const path of findLeftVolumes(directory, managerName))
@@ -201,7 +231,15 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
     LOST_CHANGES_CHECK,
     'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
   ];
-  printResult(flags, toJson(prepared, flags, restored), lines.join('\n'));
+  if (newKey !== null)
+    lines.push(
+      `The recovery key of future backups. It is shown only once. Keep it apart from the backups, and keep the earlier keys for the earlier backups:\n${newKey.text}`,
+    );
+  const event = {
+    ...toJson(prepared, flags, restored),
+    ...(newKey && { recoveryKey: newKey.text }),
+  };
+  printResult(flags, event, lines.join('\n'));
 }
 
 /**
@@ -209,7 +247,7 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
  * this returns null, and the user of a cluster with TLS must agree that it gets a new CA.
  */
 async function findCasOrConfirmLoss(
-  { backup: { header }, hasKey }: PreparedRestore,
+  { backup: { header }, key }: PreparedRestore,
   flags: Flags,
 ): Promise<readonly CertificateAuthority[] | null> {
   const storedCas = readStoredCas(header, flags.dataDir);
@@ -219,7 +257,7 @@ async function findCasOrConfirmLoss(
     return storedCas;
   }
 
-  printStderr(formatMissingCaWarning(header, hasKey));
+  printStderr(formatMissingCaWarning(header, key !== null));
   if (!(await confirm('Continue without it?', flags))) throw new ExitError(EXIT.failed);
   return null;
 }

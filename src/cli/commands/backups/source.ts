@@ -18,8 +18,9 @@ import {
 } from '../../../backups/catalog.js';
 import { readStoreCredentials } from '../../../backups/credentials.js';
 import { readBackup, readEncrypted } from '../../../backups/download.js';
-import { findKey } from '../../../backups/keys.js';
+import { findKey, toPublicKey, toRecipient } from '../../../backups/keys.js';
 import type { ObjectStore } from '../../../backups/object-store.js';
+import { findBackupWithOtherKey } from '../../../backups/replaced-key.js';
 import { openStore } from '../../../backups/store.js';
 import type { Client } from '../../../client/client.js';
 import { saveBackup } from '../../../manager/backups/file.js';
@@ -170,12 +171,15 @@ async function withStore(
   }
 }
 
-/** Decrypts a backup of the state into a private temporary file, which exists while `work` runs. */
+/**
+ * Decrypts a backup of the state into a private temporary file, which exists while `work` runs.
+ * The second argument of `work` looks for a newer backup that has another recovery key.
+ */
 export async function withDownloadedBackup(
   storeUrl: string,
   keys: readonly string[],
   flags: StoreFlags & ChoiceFlags,
-  work: (file: string) => Promise<void>,
+  work: (file: string, findNewerKey: () => Promise<string | null>) => Promise<void>,
 ): Promise<void> {
   if (keys.length === 0)
     throw new UsageError('the backups in a store are encrypted: add --recovery-key-file');
@@ -200,12 +204,13 @@ export async function withDownloadedBackup(
 
     const backup = await describeBackup(store, ref);
     // This throws if no key fits, which the user should learn before the download begins.
-    findKey(backup, keys);
+    const recipient = toRecipient(toPublicKey(findKey(backup, keys)));
     printStderr(`Using the backup ${backup.id}, which was made ${formatTime(backup.createdAt)}.`);
     await withProgress('downloading', (onBytes) =>
       saveBackup(file, readBackup(store, backup, keys), onBytes),
     );
-  });
 
-  await work(file).finally(remove);
+    const chosen = { clusterId: ref.source.clusterId, createdAt: ref.createdAt };
+    await work(file, () => findBackupWithOtherKey(store, chosen, recipient));
+  }).finally(remove);
 }

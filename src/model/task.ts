@@ -406,6 +406,10 @@ export const NO_RESULT = {
   outputSegments: [] as readonly number[],
   /** The exact bytes of the output in base64, if they are not UTF-8. */
   outputBase64: null as string | null,
+  /** A secret was masked in stdout, so the output differs from what the program wrote. */
+  stdoutMasked: false,
+  /** The worker may have missed or repeated a part of the output. The log says where. */
+  outputHasGap: false,
   /** The handler's return value once `payload` has been decoded, or the tally of a workflow. */
   value: null as Json,
   /** A readable message, without a stack. Always set if the task failed or was cancelled. */

@@ -17,7 +17,7 @@ export const EXIT = {
   unreachable: 3,
   notFound: 4,
   conflict: 5,
-  /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
+  /** EX_IOERR of sysexits: the work is done, but stdout could not be written, or is spoilt. */
   outputFailed: 74,
   /**
    * `run` and `services exec`: EX_UNAVAILABLE of sysexits. Unlike `unreachable`, tasks rarely exit

@@ -14,7 +14,7 @@ import { shell } from '../../model/text/shell.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
-import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
+import { EXIT, ExitError, formatError, formatErrorMessage } from '../../terminal/exit.js';
 import {
   colorize,
   continueOnOutputError,
@@ -26,6 +26,7 @@ import { formatErrorLine } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.js';
 import { Interruption } from '../lib/tasks/interruption.js';
+import { PrintedOutput } from '../lib/tasks/printed-output.js';
 import { printStates } from '../lib/tasks/progress.js';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.js';
 import { followWorkflow, formatCounts } from '../lib/workflows/progress.js';
@@ -34,6 +35,7 @@ import { printLog } from './logs.js';
 interface Flags extends ClusterFlags, TaskFlags {
   quiet?: boolean;
   file?: string;
+  asLog?: boolean;
 }
 
 type TaskSubmission = ReturnType<typeof buildTaskRequest>;
@@ -60,6 +62,10 @@ export const command = (): Command =>
       '--file <path>',
       "run the workflow in this YAML or JSON file; use - to read stdin. The other flags become defaults for the workflow's tasks",
     )
+    .option(
+      '--as-log',
+      "stdout is only a log, so keep the task's exit code even if stdout is incomplete, has masked secrets or has several attempts. Otherwise that gives the exit code 74, unless stdout is a terminal",
+    )
     .option('-q, --quiet', 'print only errors on stderr')
     .passThroughOptions()
     .addHelpText(
@@ -71,7 +77,10 @@ export const command = (): Command =>
 async function run(argv: string[], flags: Flags): Promise<void> {
   const { request, file } = await readRequest(argv, flags);
   // With `own`, a failure to write to stdout does not change the exit code.
-  continueOnOutputError(`'quorate logs ${request.id}' shows what it printed`, 'own');
+  continueOnOutputError(
+    `'quorate logs ${request.id}' shows what it printed`,
+    isStdoutData(flags) ? 'outputFailed' : 'own',
+  );
 
   const foreground = new ForegroundRun(request, flags);
   let exitCode: number;
@@ -96,6 +105,9 @@ async function run(argv: string[], flags: Flags): Promise<void> {
     printStderr(`if ${program} is a workflow, write: ${shell`quorate run --file ${program}`}`);
   if (exitCode !== EXIT.ok) throw new ExitError(exitCode);
 }
+
+/** A file or another program may depend on every byte, and nobody is there to read a notice. */
+const isStdoutData = ({ asLog }: Flags): boolean => asLog !== true && !process.stdout.isTTY;
 
 /** Builds a task from the command line, or reads a workflow from --file. */
 async function readRequest(argv: string[], flags: Flags) {
@@ -123,6 +135,8 @@ class ForegroundRun {
   isSubmitted = false;
   readonly #request: Submission;
   readonly #mode: OutputMode;
+  readonly #isStdoutData: boolean;
+  readonly #printed = new PrintedOutput();
   /**
    * The task that is followed. With a unique key, this can be another task than the requested one.
    */
@@ -131,6 +145,7 @@ class ForegroundRun {
   constructor(request: Submission, flags: Flags) {
     this.#request = request;
     this.#mode = toOutputMode(flags);
+    this.#isStdoutData = isStdoutData(flags);
     this.#id = request.id;
   }
 
@@ -147,7 +162,8 @@ class ForegroundRun {
 
       const task = await this.#followTask(client, request, signal);
       this.#printOutcome(task);
-      return toTaskExitCode(task);
+      const exitCode = toTaskExitCode(task);
+      return exitCode === EXIT.ok ? this.#checkStdout(request, task) : exitCode;
     } catch (error) {
       if (!signal.aborted) throw error;
       const id = this.#id;
@@ -202,7 +218,7 @@ class ForegroundRun {
     for (;;) {
       const finished = client.waitFor(this.#id, { signal });
       void printStates(client, this.#id, finished, this.#report);
-      const printed = this.#mode === 'json' ? null : followLog(client, this.#id, request, signal);
+      const printed = this.#mode === 'json' ? null : this.#followLog(client, request, signal);
       const [task] = await Promise.all([finished, printed]);
 
       const successor = getSuccessor(task);
@@ -210,6 +226,36 @@ class ForegroundRun {
       this.#report(`${this.#id} was replaced by ${successor}`);
       this.#id = successor;
     }
+  }
+
+  /** Prints the output of the task. A failure here does not change the task. */
+  async #followLog(client: Client, { run }: TaskSubmission, signal: AbortSignal): Promise<void> {
+    const id = this.#id;
+    try {
+      // The position with zeros is the start of the first attempt.
+      const chunks = client.logs(id, { follow: true, after: { epoch: 0, from: 0 }, signal });
+      // A handler's output goes to stderr, because stdout is reserved for its return value.
+      await printLog(id, this.#printed.count(id, chunks), run.type === 'handler' ? 'stderr' : null);
+    } catch (error) {
+      if (!signal.aborted)
+        printStderr(`${formatError(error)}; 'quorate logs ${id}' shows what it printed`);
+    }
+  }
+
+  /** Returns the exit code for a task that has succeeded. */
+  #checkStdout({ run }: TaskSubmission, task: TaskView): number {
+    const hasLogOnStdout = this.#mode !== 'json' && run.type !== 'handler';
+    if (!hasLogOnStdout || !this.#isStdoutData) return EXIT.ok;
+
+    const difference = this.#printed.findDifference(task);
+    if (difference === null) return EXIT.ok;
+    printStderr(
+      formatErrorMessage(
+        'outputFailed',
+        `task ${task.id} has succeeded, but stdout is not what its program wrote: ${difference}. Let the program write its data to a volume or a store. If stdout is only a log, add --as-log`,
+      ),
+    );
+    return EXIT.outputFailed;
   }
 
   #printOutcome(task: TaskView): void {
@@ -234,24 +280,6 @@ class ForegroundRun {
   readonly #report = (line: string): void => {
     if (this.#mode === 'normal') printStderr(colorize(process.stderr, 'dim', line));
   };
-}
-
-/** Prints the output of the task. A failure here changes neither the task nor the exit code. */
-async function followLog(
-  client: Client,
-  taskId: string,
-  { run }: TaskSubmission,
-  signal: AbortSignal,
-): Promise<void> {
-  try {
-    // The position with zeros is the start of the first attempt.
-    const chunks = client.logs(taskId, { follow: true, after: { epoch: 0, from: 0 }, signal });
-    // A handler's output goes to stderr, because stdout is reserved for its return value.
-    await printLog(taskId, chunks, run.type === 'handler' ? 'stderr' : null);
-  } catch (error) {
-    if (!signal.aborted)
-      printStderr(`${formatError(error)}; 'quorate logs ${taskId}' shows what it printed`);
-  }
 }
 
 /** The reason in a few words. `quorate tasks ID` has the whole stack of a handler. */

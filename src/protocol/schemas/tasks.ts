@@ -235,6 +235,13 @@ export const AttemptResultSchema = Type.Object({
   signal: Nullable(Type.String({ maxLength: 32 })),
   output: Type.String({ maxLength: 262_144 }),
   outputTruncated: Type.Boolean(),
+  stdoutMasked: Type.Boolean({
+    description:
+      'Whether the worker has masked a secret in stdout, or may have done so before it was restarted',
+  }),
+  outputHasGap: Type.Boolean({
+    description: "Whether the worker may have missed or repeated a part of a container's output",
+  }),
   /** How many earlier bytes were dropped from the beginning of `output`. */
   outputOffset: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
   /** The byte lengths of the alternating parts of stdout and stderr. Empty if all is stdout. */

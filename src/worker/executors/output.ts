@@ -24,7 +24,8 @@ const LINE_FEED = 0x0a;
 /** Short output stays in memory for this long, so that quick attempts do not touch the disk. */
 const PERSIST_DELAY_MS = 500;
 
-type OutputFields = EncodedOutput & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
+type OutputFields = EncodedOutput &
+  Pick<AttemptResult, 'outputOffset' | 'outputTruncated' | 'stdoutMasked' | 'outputHasGap'>;
 
 /** Stores the output of an attempt, beyond what fits in memory. It may drop the oldest bytes. */
 export interface OutputStore {
@@ -71,6 +72,7 @@ export interface OutputCopy {
 
 /** Rewrites a stream. `end` returns the bytes that `write` has held back. */
 interface StreamFilter {
+  readonly hasMasked: boolean;
   write(chunk: Uint8Array): Uint8Array;
   end(): Uint8Array;
 }
@@ -95,6 +97,9 @@ export class AttemptOutput {
   /** One filter of `#mask` for each stream. Both fields are null if there is nothing to mask. */
   #filters: Readonly<Record<OutputStream, StreamFilter>> | null = null;
   #mask: { stream(): StreamFilter } | null = null;
+  /** Whether the output begins with bytes that an earlier process of the worker has masked. */
+  #isResumed = false;
+  #hasGap = false;
   /** For each stream, the bytes that the next writes will repeat. */
   #repeated: Map<OutputStream, Uint8Array> | null = null;
   readonly #clock: Clock | null;
@@ -145,6 +150,7 @@ export class AttemptOutput {
     const { total } = store;
     this.#store = store;
     this.#ring.skipTo(total);
+    this.#isResumed = total > 0;
 
     const parts = await readEnd(store);
     const from = total - parts.reduce((sum, { bytes }) => sum + bytes.length, 0);
@@ -167,6 +173,7 @@ export class AttemptOutput {
     if (this.#finished) return;
     this.#ring = new OutputRing(OUTPUT_BYTES);
     this.#store = null;
+    this.#isResumed = false;
     this.#isInStdoutLine = false;
     this.#isInStderrLine = false;
     this.#openStore();
@@ -204,6 +211,11 @@ export class AttemptOutput {
     if (mask.isEmpty) return;
     this.#mask = mask;
     this.#filters = { stdout: mask.stream(), stderr: mask.stream() };
+  }
+
+  /** A part of what the program wrote may be missing or repeated. */
+  noteGap(): void {
+    this.#hasGap = true;
   }
 
   /** From now on, the output is also given to `copy`. */
@@ -291,6 +303,9 @@ export class AttemptOutput {
       ...encodeOutput(bytes, segments, marks),
       outputOffset: from,
       outputTruncated: from > 0,
+      // Nothing records whether an earlier process has replaced a secret, so assume that it has.
+      stdoutMasked: this.#filters !== null && (this.#filters.stdout.hasMasked || this.#isResumed),
+      outputHasGap: this.#hasGap,
     };
   }
 

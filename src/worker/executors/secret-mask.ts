@@ -224,6 +224,8 @@ function findJsonParts(secret: string): string[] | null {
 
 /** Holds back the end of a chunk while it could be the prefix of a secret. */
 export class MaskedStream {
+  /** Whether a secret was replaced. The output cannot show that, because programs print stars too. */
+  hasMasked = false;
   /** As latin1, one character per byte, longest first. */
   readonly #maskedTexts: readonly string[];
   #held = '';
@@ -258,6 +260,7 @@ export class MaskedStream {
       }
       redacted += text.slice(offset, match.offset) + MASK;
       offset = match.offset + match.length;
+      this.hasMasked = true;
     }
   }
 

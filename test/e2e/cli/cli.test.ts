@@ -717,10 +717,11 @@ t.test('the CLI commands', async (t) => {
         code: 3,
         stderr: oneLine("'quorate logs .*' shows"),
       });
+      t.match(await runOnFullDisk('run', '--quiet', '--', 'echo', 'lost'), { code: 74 });
       t.match(
-        await runOnFullDisk('run', '--quiet', '--', 'echo', 'lost'),
+        await runOnFullDisk('run', '--quiet', '--as-log', '--', 'echo', 'lost'),
         { code: 0, stderr: oneLine('') },
-        "a run keeps its task's code",
+        "a run whose stdout is a log keeps its task's code",
       );
     },
   );

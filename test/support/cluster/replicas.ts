@@ -413,6 +413,8 @@ export const NOTHING: AttemptResult = {
   signal: null,
   output: '',
   outputTruncated: false,
+  stdoutMasked: false,
+  outputHasGap: false,
   outputOffset: 0,
   outputSegments: [],
   outputBase64: null,

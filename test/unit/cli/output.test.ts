@@ -78,6 +78,8 @@ const result = (
   signal: null,
   output: '',
   outputTruncated: false,
+  stdoutMasked: false,
+  outputHasGap: false,
   outputOffset: 0,
   outputSegments: [],
   outputBase64: null,

@@ -586,6 +586,8 @@ t.test('any command that decodes gets an outcome', async (t) => {
     signal: fc.option(fc.string()),
     output: fc.string(),
     outputTruncated: fc.boolean(),
+    stdoutMasked: fc.boolean(),
+    outputHasGap: fc.boolean(),
     outputOffset: fc.maxSafeNat(),
     outputSegments: fc.array(number),
     outputBase64: fc.option(fc.string()),

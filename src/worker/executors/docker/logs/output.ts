@@ -130,6 +130,7 @@ export class ContainerOutput {
   markGap(reason: string): void {
     if (this.#isAtGap) return;
     this.#isAtGap = true;
+    this.#output.noteGap();
     const notice = `\n[quorate: output may be missing or repeated here: ${reason}]\n`;
     // The lines that fill the gap have earlier times than now, and the times must stay in order.
     const hasTime = this.#copiedUntil !== BEFORE_ALL_OUTPUT && !Number.isNaN(this.#copiedUntil);

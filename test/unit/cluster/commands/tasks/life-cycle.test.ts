@@ -144,6 +144,8 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       signal: null,
       output: '',
       outputTruncated: false,
+      stdoutMasked: false,
+      outputHasGap: false,
       outputOffset: 0,
       outputSegments: [],
       outputBase64: null,

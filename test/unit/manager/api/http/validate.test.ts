@@ -20,6 +20,8 @@ const ITEM = {
     signal: null,
     output: '',
     outputTruncated: false,
+    stdoutMasked: false,
+    outputHasGap: false,
     outputOffset: 0,
     outputSegments: [],
     outputBase64: null,

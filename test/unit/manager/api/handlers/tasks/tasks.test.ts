@@ -145,6 +145,8 @@ t.test('result fields that a report omits default to null, empty or false', asyn
         signal: null,
         output: '',
         outputTruncated: false,
+        stdoutMasked: false,
+        outputHasGap: false,
         outputOffset: 0,
         outputSegments: [],
         outputBase64: null,

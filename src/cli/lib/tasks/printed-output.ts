@@ -1,0 +1,49 @@
+/*
+ * `quorate run -- pg_dump shop > dump.sql` prints a task's log, and a log is not always what the
+ * program wrote. Secrets are masked in it, a slow reader misses a part, and a retry begins the
+ * output again. This file finds out whether any of that has happened.
+ */
+import type { LogChunk } from '../../../client/tasks/logs.js';
+import { decodeOutput } from '../../../client/tasks/output.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
+
+interface PrintedAttempt {
+  /** The bytes of stdout and stderr together, as in the positions of a log. */
+  bytes: number;
+  hasStdout: boolean;
+}
+
+const toKey = (taskId: string, epoch: number | undefined): string => `${taskId} ${epoch}`;
+
+export class PrintedOutput {
+  readonly #attempts = new Map<string, PrintedAttempt>();
+
+  /** Passes the chunks of a task's log on, and counts them. */
+  async *count(taskId: string, chunks: AsyncIterable<LogChunk>): AsyncIterable<LogChunk> {
+    for await (const chunk of chunks) {
+      const key = toKey(taskId, chunk.epoch);
+      const attempt = this.#attempts.get(key) ?? { bytes: 0, hasStdout: false };
+      attempt.bytes += chunk.bytes.length;
+      attempt.hasStdout ||= chunk.stream === 'stdout' && chunk.bytes.length > 0;
+      this.#attempts.set(key, attempt);
+      yield chunk;
+    }
+  }
+
+  /** Says how the printed stdout differs from that of the task's last attempt, or returns null. */
+  findDifference({ id, attempts, result }: TaskView): string | null {
+    if (result === null) return null;
+    const lastKey = toKey(id, attempts.at(-1)?.epoch);
+
+    const isJoined = [...this.#attempts].some(
+      ([key, { hasStdout }]) => hasStdout && key !== lastKey,
+    );
+    if (isJoined) return 'it also has the output of an earlier attempt';
+
+    const writtenBytes = result.outputOffset + decodeOutput(result).length;
+    const printedBytes = this.#attempts.get(lastKey)?.bytes ?? 0;
+    if (printedBytes < writtenBytes || result.outputHasGap) return 'the log has a gap';
+
+    return result.stdoutMasked ? 'a secret in it may have been replaced by ***' : null;
+  }
+}

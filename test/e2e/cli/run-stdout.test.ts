@@ -1,0 +1,112 @@
+/** `quorate run ... > file` exits with 0 only if the file has what the program wrote. */
+import { spawnSync } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
+
+t.setTimeout(600_000);
+
+const hasScript = spawnSync('script', ['--version']).status === 0;
+
+t.test('the exit code says whether stdout is whole', async (t) => {
+  const folder = temporary(t);
+  writeFileSync(join(folder, 'USER_NAME'), 'postgres', { mode: 0o600 });
+  const cluster = await TestCluster.start(t, {
+    workers: ['w1'],
+    workerArgs: ['--secrets', folder],
+  });
+  const toArgs = (script: string, flags: string[]) => [
+    'run',
+    '--secret',
+    'USER_NAME',
+    ...flags,
+    '--',
+    'sh',
+    '-c',
+    script,
+  ];
+  const run = (script: string, ...flags: string[]) => cluster.cli(...toArgs(script, flags));
+
+  await t.test('a masked secret', async (t) => {
+    t.match(await run('echo OWNER TO postgres'), {
+      code: 74,
+      stdout: 'OWNER TO ***\n',
+      stderr: /secret.*--as-log/,
+    });
+    t.match(await run('echo postgres', '--as-log'), { code: 0 });
+    t.match(await run('echo postgres; exit 3'), { code: 3 });
+    t.match(
+      await run('echo "***"; echo postgres >&2'),
+      { code: 0 },
+      'stars, and a secret in stderr',
+    );
+    t.match(await run('echo postgres', '--json'), { code: 0, stdout: /"stdoutMasked":true/ });
+  });
+
+  await t.test('a terminal', { skip: !hasScript && 'needs script of util-linux' }, async (t) => {
+    const command = `'${process.execPath}' '${CLI}' run --secret USER_NAME -- echo postgres`;
+    const env = { ...process.env, ...environmentFor(cluster.local.addresses) };
+    t.equal(spawnSync('script', ['-qec', command, '/dev/null'], { env }).status, 0);
+  });
+
+  await t.test('two attempts', async (t) => {
+    const retry = ['--max-attempts', '2'];
+    const succeedsSecond = '[ $QUORATE_ATTEMPT = 2 ]';
+    t.match(await run(`echo rows; ${succeedsSecond}`, ...retry), {
+      code: 74,
+      stderr: /earlier attempt/,
+    });
+    t.match(await run(`echo connecting >&2; ${succeedsSecond} && echo rows`, ...retry), {
+      code: 0,
+      stdout: 'rows\n',
+    });
+  });
+
+  await t.test('a gap', async (t) => {
+    const long = ['seq 100000', '--id', 'long', '--log-retention', '1h'] as const;
+    const { code, stdout } = await run(...long);
+    t.same([code, stdout.length], [0, 588_895]);
+
+    // Without its worker, only the end of the output is left.
+    await cluster.local.kill(cluster.local.workers.get('w1') as never);
+    await waitFor(
+      'the loss of the node',
+      async () => (await cluster.client.nodes.get('w1')).state === 'lost',
+    );
+    t.match(await run(...long), { code: 74, stderr: /has a gap/ });
+    await cluster.local.startWorker('w2').ready;
+  });
+
+  await t.test('a failover spoils nothing', async (t) => {
+    const gate = join(folder, 'gate');
+    const script = `echo one; until [ -e ${gate} ]; do sleep 0.1; done; echo two`;
+    const call = cluster.startCli(...toArgs(script, []));
+    await waitFor('the first line', () => call.stdout() !== '');
+    await cluster.killLeader();
+    writeFileSync(gate, '');
+    t.match(await call.done, { code: 0, stdout: 'one\ntwo\n' });
+  });
+});
+
+t.test('during an upgrade, a result does not say that a secret was masked', async (t) => {
+  const folder = temporary(t);
+  writeFileSync(join(folder, 'USER_NAME'), 'postgres', { mode: 0o600 });
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    managerArgs: ['--disable-controller', 'version'],
+    workers: ['w1'],
+    workerArgs: ['--secrets', folder],
+  });
+  const { stdout } = await cluster.cli(
+    'run',
+    '--json',
+    '--secret',
+    'USER_NAME',
+    '--',
+    'echo',
+    'postgres',
+  );
+  t.match(JSON.parse(stdout).result, { output: '***\n', stdoutMasked: false });
+});

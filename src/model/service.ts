@@ -150,13 +150,15 @@ export interface InstanceTemplate extends RunConfig {
   readonly shutdownDelay: number;
   /** The job that must succeed before the first instance of a new version starts. */
   readonly beforeRollout?: TaskTemplate;
+  /** The paths in the container whose data may be lost, although the image declares a VOLUME. */
+  readonly disposable?: readonly string[];
 }
 
 /** What a worker needs, beside the task, to run an instance. */
 export interface InstanceOptions
   extends Omit<
     InstanceTemplate,
-    'task' | 'isInApplication' | 'beforeRollout' | 'addresses' | keyof RunConfig
+    'task' | 'isInApplication' | 'beforeRollout' | 'addresses' | 'disposable' | keyof RunConfig
   > {
   readonly service: string;
   readonly version: number;
@@ -175,6 +177,8 @@ export interface InstanceOptions
   readonly staticPorts?: readonly number[];
   /** The digest to run instead of the image's tag, or null if the version is not pinned. */
   readonly imageDigest: string | null;
+  /** If set, the instance must not start unless each VOLUME of its image is within such a path. */
+  readonly coveredPaths?: readonly string[];
 }
 
 /**
@@ -184,7 +188,7 @@ export interface InstanceOptions
 export const PROVEN_START_MS = 600_000;
 
 /** What a worker needs, beside the task, for a preflight. */
-export interface PreflightOptions {
+export interface PreflightOptions extends Pick<InstanceOptions, 'coveredPaths'> {
   readonly service: string;
   /** The static ports that must be free even while the old instance is still running. */
   readonly ports: readonly Port[];

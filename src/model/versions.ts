@@ -34,7 +34,7 @@ export const VERSIONS: Versions = {
     ...versionsOf(CONTAINER_ROWS, 'run.'),
   },
   nodeSpecs: {},
-  results: {},
+  results: { stdoutMasked: 11, outputHasGap: 11 },
 };
 
 /** The release that has introduced the newest version of this build. */
@@ -120,6 +120,10 @@ export const RULES = {
   longStepNames: 11,
   /** A due time that overlaps a healthy run does not count towards a schedule's failing. */
   healthyOverlaps: 11,
+  /** A template has `disposable`, and a new version must cover the VOLUME lines of its image. */
+  coveredImageVolumes: 11,
+  /** The part of a restore has `allowsUnisolated`. Without it, the worker must hide the old data. */
+  isolatedRestores: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

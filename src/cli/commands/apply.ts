@@ -121,13 +121,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
       printStderr(`deployment ${deployment} of ${application} has begun`);
 
     const isDetached = timeoutMs === null;
-    if (isDetached) {
-      if (changes.some(changesImage))
-        printStderr(
-          'once a new image runs, quorate status warns of a VOLUME in it whose data is not kept',
-        );
-      return;
-    }
+    if (isDetached) return;
 
     if (deployment === undefined) await waitForServices(client, changes, timeoutMs);
     else await waitForApplication(client, application, deployment, changes, timeoutMs);
@@ -187,9 +181,6 @@ async function waitForApplication(
 
 const isPart = (change: Change): change is Change & Part =>
   change.kind === 'service' || change.kind === 'schedule';
-
-const changesImage = ({ kind, fields }: Change): boolean =>
-  kind === 'service' && fields.some(({ field }) => field === 'image');
 
 const MARKS = { create: '+', update: '~', none: '=', remove: '-', keep: '!' } as const;
 

@@ -209,7 +209,8 @@ export class VolumesApi {
    *
    * Each restored dump is checked before the switch, unless `skipCheck` has the full name of its
    * volume. `warnings` says what could not be checked. A plan for a test resolves if the test
-   * passes.
+   * passes. If the worker cannot hide a volume's old directory from the program that loads a dump,
+   * the restore fails unless `allowUnisolated` is true.
    *
    * @throws QuorateError recoveryKeyWrong; volumeConflict if the plan is outdated; volumeTaskFailed
    * if the task has failed or was cancelled. No data is deleted in any of these cases.
@@ -219,13 +220,20 @@ export class VolumesApi {
     options: VolumeTaskOptions & {
       readonly recoveryKeys: readonly string[];
       readonly skipCheck?: readonly string[];
+      readonly allowUnisolated?: boolean;
     },
   ): Promise<{ readonly warnings: string[] }> {
-    checkOptions('volumes.restore', options, { recoveryKeys: true, skipCheck: true, onTask: true });
-    const input = await toRestoreRequest(plan, options.recoveryKeys, options.skipCheck ?? []);
+    checkOptions('volumes.restore', options, {
+      recoveryKeys: true,
+      skipCheck: true,
+      allowUnisolated: true,
+      onTask: true,
+    });
+    const { recoveryKeys, skipCheck = [], allowUnisolated } = options;
+    const { params, body } = await toRestoreRequest(plan, recoveryKeys, skipCheck);
     const { taskId } = await this.#caller.request(
       'restoreVolume',
-      input,
+      { params, body: { ...body, ...(allowUnisolated && { allowUnisolated }) } },
       this.#caller.limitsFor(STORE_WAIT),
     );
     return { warnings: listRestoreWarnings(await this.#waitForSuccess(taskId, options)) };

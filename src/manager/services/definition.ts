@@ -30,6 +30,7 @@ import {
 } from '../../model/service.js';
 import { TASK_OPTIONS, type TaskSpecOptions } from '../../model/task.js';
 import { optionsOf } from '../../model/tasks/spec.js';
+import { hasRule, RULES } from '../../model/versions.js';
 import { toVolumeVariable } from '../../model/volume.js';
 import { didYouMean } from '../../protocol/did-you-mean.js';
 import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.js';
@@ -37,6 +38,7 @@ import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import type { Replica } from '../replica/replica.js';
+import { formatTooEarly } from '../shared/errors.js';
 import { requireSize } from '../shared/json-size.js';
 import type { Caller } from '../shared/roles.js';
 import { parseOptions } from '../tasks/options.js';
@@ -128,10 +130,22 @@ export function parseService(
       healthCheck: parseHealthCheck(definition, options.healthCheck, ports),
       shutdownDelay: options.shutdownDelay ?? getDefaultDelayMs(definition),
       ...(beforeRollout && { beforeRollout: { ...beforeRollout, timeout } }),
+      ...parseDisposable(replica, definition),
     },
   };
   requireSize(service, MAX_VERSION_BYTES, 'it', 'move the data to an image or a mount');
   return service;
+}
+
+function parseDisposable({ state }: Replica, { disposable = [], image }: ServiceDefinition) {
+  if (disposable.length === 0) return null;
+  if (image === undefined)
+    throw fieldError(['disposable'], 'it is for containers: add an image, or remove it');
+
+  const gated = { option: 'disposable', version: RULES.coveredImageVolumes };
+  if (!hasRule(state, 'coveredImageVolumes'))
+    throw new QuorateError('upgradeUnfinished', formatTooEarly(gated, state.version));
+  return { disposable };
 }
 
 function checkRoutedPort(ports: readonly Port[], name: string | undefined): void {
@@ -520,6 +534,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
       command: getCommand(beforeRollout),
       timeout: beforeRollout.timeout,
     },
+    disposable: template.disposable,
     spreadBy,
     update,
     updateGroup: settings.updateGroup,

@@ -101,6 +101,8 @@ export interface RestorePart {
    * result says that the dump command has changed since the backup.
    */
   readonly check?: 'skip' | 'dumpChanged';
+  /** The user accepts that the program which loads a dump can reach the old directory. */
+  readonly allowsUnisolated?: true;
 }
 
 export type RestorePhase = 'checking' | 'loading' | 'done';

@@ -1,11 +1,17 @@
 /*
- * Warns about data that a service will lose. An image such as `postgres` declares its data
- * directory with VOLUME. Unless the service mounts something there, each new container starts with
- * no data.
+ * An image such as `postgres` declares its data directory with VOLUME. Unless the service mounts
+ * something there, each new container starts with no data. So a worker refuses to start a new
+ * version with such a path. A service that already runs with such a path only gets a warning,
+ * because a refusal would save nothing, and could block an urgent update.
  */
 
 import { listTmpfsTargets } from '../options/engine.js';
-import type { InstanceTemplate, Service } from '../service.js';
+import {
+  type InstanceTemplate,
+  isGoingBack,
+  type Service,
+  type ServiceVersion,
+} from '../service.js';
 import { volumesOf } from '../volume.js';
 
 export const MAX_IMAGE_VOLUMES = 8;
@@ -21,17 +27,49 @@ export interface ServiceWarning {
 
 /** Removes the tag and the digest: `host:5000/db:16@sha256:...` becomes `host:5000/db`. */
 const withoutTag = (image: string): string => image.replace(/(:[^/@]*)?(@.*)?$/, '');
-/** `/var//lib/` becomes `var/lib`. */
-const trimPath = (path: string): string => path.split('/').filter(Boolean).join('/');
+/** `/var//lib` becomes `/var/lib/`. */
+const toPrefix = (path: string): string => `/${path}/`.replace(/\/+/g, '/');
 
-/** The paths at which a container has volumes and mounts. */
-function listTargets({ task }: InstanceTemplate): string[] {
-  const mounts = task.run.type === 'container' ? (task.run.mounts ?? []) : [];
-  return [...volumesOf(task), ...mounts].flatMap(({ target }) => target ?? []);
+/** The paths for which the service says what becomes of their data. */
+function listDeclaredPaths({ task, disposable = [] }: InstanceTemplate): string[] {
+  const { run } = task;
+  if (run.type !== 'container') return [];
+  const mounted = [...volumesOf(task), ...(run.mounts ?? [])].flatMap(({ target }) => target ?? []);
+  return [...mounted, ...listTmpfsTargets(run), ...disposable];
 }
 
+/** The paths of an image's VOLUME lines that are not within any of `coveredPaths`. */
+export const listUncovered = (
+  imageVolumes: readonly string[],
+  coveredPaths: readonly string[],
+): string[] =>
+  imageVolumes.filter(
+    (path) => !coveredPaths.some((covered) => toPrefix(path).startsWith(toPrefix(covered))),
+  );
+
 /**
- * Lists the paths that the image declares with VOLUME, but that no volume, mount or tmpfs covers.
+ * The paths within which the image of a version may have a VOLUME, or null if the version is not
+ * checked. A version that has run before is not checked, so a restart or a scaling never fails.
+ */
+export function listCoveredPaths(service: Service, version: ServiceVersion): string[] | null {
+  const hasRun = ({ imageVolumes }: ServiceVersion): boolean => imageVolumes !== undefined;
+  const isContainer = version.template.task.run.type === 'container';
+  if (!isContainer || hasRun(version) || isGoingBack(service)) return null;
+
+  const earlier = service.versions.filter(hasRun);
+  const running = earlier.find(({ number }) => number === service.stableVersion) ?? earlier.at(-1);
+  const alreadyUncovered =
+    running === undefined
+      ? []
+      : listUncovered(running.imageVolumes ?? [], listDeclaredPaths(running.template));
+  return [...listDeclaredPaths(version.template), ...alreadyUncovered];
+}
+
+export const describeRefusal = (image: string, paths: readonly string[]): string =>
+  `image ${image} has a VOLUME at ${paths.join(' and ')}, whose data would be lost at each update or restart. Add a volume with that target, or if the data may be lost, add disposable: ${JSON.stringify(paths)}`;
+
+/**
+ * Lists the paths that the image declares with VOLUME, but that the template does not cover.
  * Only a node can inspect an image. So this function uses the paths that were reported for the
  * service's latest version that has run an image from the same repository.
  */
@@ -46,18 +84,11 @@ export function listUnkeptPaths({ versions }: Service, template: InstanceTemplat
       withoutTag(other.run.image) === withoutTag(run.image),
   );
 
-  const targets = listTargets(template).map(trimPath);
-  const temporary = listTmpfsTargets(run);
-  const isCovered = (path: string): boolean =>
-    temporary.includes(path) ||
-    targets.some((target) => `${trimPath(path)}/`.startsWith(`${target}/`));
-
-  const declaredPaths = inspectedVersion?.imageVolumes ?? [];
-  return declaredPaths.filter((path) => !isCovered(path));
+  return listUncovered(inspectedVersion?.imageVolumes ?? [], listDeclaredPaths(template));
 }
 
 export const describeUnkeptPath = (path: string): string =>
-  `its image has a VOLUME at ${path}, whose data is lost at each update or restart: to keep it, save what is there now, and add a volume with that target`;
+  `its image has a VOLUME at ${path}, whose data is lost at each update or restart: to keep it, save what is there now, and add a volume with that target. If the data may be lost, list the path in disposable`;
 
 export const listImageVolumeWarnings = (
   service: Service,

@@ -191,6 +191,12 @@ export type RestorePlan = Static<typeof RestorePlanSchema>;
 export const RestoreBodySchema = Closed({
   test: Type.Optional(IsTest),
   nodeId: Id,
+  allowUnisolated: Type.Optional(
+    Type.Boolean({
+      description:
+        "Continue even if the worker cannot hide a volume's old directory from the program that loads a dump",
+    }),
+  ),
   volumes: Type.Array(
     Closed({
       name: Type.String({ pattern: VOLUME_NAME_PATTERN }),

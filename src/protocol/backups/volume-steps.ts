@@ -67,6 +67,8 @@ export interface StepResults {
     readonly isDone: boolean;
     readonly volumes: readonly RestoredVolume[];
     readonly isTest: boolean;
+    /** Whether the restore must fail if a program could reach an old directory. Default: false. */
+    readonly mustHideOldData?: boolean;
     readonly loaders: readonly Loader[];
   };
   signDownload: { readonly url: string };

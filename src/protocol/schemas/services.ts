@@ -207,6 +207,11 @@ export const ServiceDefinitionSchema = OptionalFields(
       },
       { ...closed, description: SERVICE_ROWS.beforeRollout.description },
     ),
+    disposable: ReadonlyList(Type.String({ pattern: '^/', maxLength: 4096 }), {
+      maxItems: 64,
+      description:
+        'The paths in the container whose data may be lost at each update or restart, although the image declares them with VOLUME',
+    }),
     updateGroup: Type.String({
       pattern: ID_PATTERN,
       description:

@@ -44,6 +44,8 @@ export interface VolumeTaskContext extends VolumeTaskHost {
 export interface RestoreContext extends VolumeTaskContext {
   /** Whether the restore is only a test, during which the old volumes keep serving. */
   readonly isTest: boolean;
+  /** Whether the restore must fail if a program could reach the old directory of a volume. */
+  readonly mustHideOldData: boolean;
   /** Creates and removes the new directories, which exist beside the old volumes. */
   readonly staging: StagedVolumes;
   readonly restored: readonly RestoredVolume[];

@@ -14,7 +14,7 @@ import type { ContainerRun } from '../../model/task.js';
 import { toVolumeReference } from '../../model/volume.js';
 import type { Loader } from '../../protocol/backups/volume-steps.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { announce, type RestoreContext } from './context.js';
+import { AdvisedError, announce, type RestoreContext } from './context.js';
 import { type OpenSandbox, openSandbox } from './sandbox.js';
 
 /** A test looks at this many entries of a read-only mount to make sure that none is a socket. */
@@ -145,9 +145,41 @@ async function findMountProblem(
   return null;
 }
 
+const listOldPaths = ({ staging, restored }: RestoreContext): string[] =>
+  restored.map(({ name }) => join(staging.volumesPath, name, 'data')).filter(existsSync);
+
+const mustProtectOldData = (context: RestoreContext): boolean =>
+  context.mustHideOldData && listOldPaths(context).length > 0;
+
+const cannotHide = ({ message }: Error): Error =>
+  new AdvisedError(
+    `this node cannot hide the old directory from a program (${message}), so a script that has the path of that directory would overwrite the old data`,
+    'Choose another node with --node. If your scripts take the path from QUORATE_VOLUME_NAME, run quorate volumes restore with --allow-unisolated',
+  );
+
+/** Refuses what `isolateProgram` would refuse, but before any service has been stopped. */
+export async function refuseUnisolated(
+  context: RestoreContext,
+  loaders: readonly Loader[],
+): Promise<void> {
+  const startsProgram = ({ assignment, dumps }: Loader): boolean =>
+    assignment.run.type === 'exec' &&
+    dumps.some(({ command, check }) => !('file' in command) || check !== undefined);
+  if (!loaders.some(startsProgram) || !mustProtectOldData(context)) return;
+
+  try {
+    (
+      await openSandbox({ hiddenPaths: listOldPaths(context), isOffline: false, seal: null })
+    ).close();
+  } catch (error) {
+    throw cannotHide(error as Error);
+  }
+}
+
 /**
- * Opens the sandbox for a program. If the node cannot make a sandbox, a test is refused. A real
- * restore continues with null, because somebody needs the data, and the live service is stopped.
+ * Opens the sandbox for a program. If the node cannot make a sandbox, a test is refused, and so is
+ * a restore in which the program could overwrite old data. Any other restore continues with null,
+ * because somebody needs the data.
  */
 export async function isolateProgram(
   context: RestoreContext,
@@ -167,6 +199,7 @@ export async function isolateProgram(
   } catch (error) {
     const reason = `this node cannot isolate a program (${(error as Error).message})`;
     if (isTest) throw cannotTest(`${reason}. Choose another node with --node`);
+    if (mustProtectOldData(context)) throw cannotHide(error as Error);
     announce(
       context,
       `warning: ${reason}, so the temporary instance can reach the old directory and the network`,

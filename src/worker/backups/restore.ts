@@ -26,7 +26,7 @@ import { pause } from '../../shared/clock.js';
 import { markOwned } from '../executors/volume-access.js';
 import { extractArchive } from './archive.js';
 import { announce, type RestoreContext, takeStep, type VolumeTaskContext } from './context.js';
-import { refuseOldPaths, refuseRecreatedPaths } from './isolation.js';
+import { refuseOldPaths, refuseRecreatedPaths, refuseUnisolated } from './isolation.js';
 import { loadAndCheck, type StoredDump } from './load.js';
 import { CHUNK_BYTES, download, through } from './transfer.js';
 
@@ -44,12 +44,20 @@ export async function restore(task: VolumeTaskContext): Promise<void> {
   const {
     isDone: areVolumesReplaced,
     isTest,
+    mustHideOldData = false,
     volumes,
     loaders,
   } = await takeStep(task, { type: 'beginRestore' });
   const { staging } = await task.volumes.openDirectory();
   // `paths` stays empty until `createDirectories` has created the new directories.
-  const context = { ...task, isTest, staging, restored: volumes, paths: new Map() };
+  const context = {
+    ...task,
+    isTest,
+    mustHideOldData,
+    staging,
+    restored: volumes,
+    paths: new Map(),
+  };
   const names = volumes.map(({ name }) => name).join(' and ');
   for (const loader of loaders) refuseOldPaths(context, loader);
 
@@ -61,6 +69,7 @@ export async function restore(task: VolumeTaskContext): Promise<void> {
 
   // An earlier attempt may have been interrupted just after the leader had replaced the volumes.
   if (!areVolumesReplaced) {
+    await refuseUnisolated(context, loaders);
     await fill(context);
     // From here on, only the leader knows whether the new directories are still needed.
     await takeStep(context, { type: 'finishRestore' });

@@ -249,6 +249,7 @@ const REJECTION_CODES = new Set([
   'exclusiveUnsupported',
   'grantMissing',
   'imageNotFound',
+  'imageVolumeNotKept',
   'mountMissing',
   'mountNotAllowed',
   'networkMissing',

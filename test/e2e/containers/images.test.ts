@@ -36,12 +36,13 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
   };
   const idle = { network: 'none', command: ['sleep', '1000'], update: { minHealthyTime: 0 } };
 
-  await t.test('data that would be lost is named, and a migration cannot write', async (t) => {
+  await t.test('data that would be lost is refused, and a migration cannot write', async (t) => {
     build('database', 'VOLUME /data/ /data/kept /lib/db');
     const apply = (more: object, ...flags: string[]) => {
       const db = {
         ...idle,
         image: 'database',
+        disposable: ['/lib/db'],
         volumes: [
           { name: 'db', target: '/data' },
           { name: 'wal', target: '/data/wal' },
@@ -52,23 +53,34 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       return cluster.cli('apply', join(folder, 'file.json'), ...flags);
     };
 
-    // Of the image's three VOLUMEs, only /lib/db is outside the service's volumes. The migration
-    // (`beforeRollout`) succeeds only if it can read db.ini.
+    // Of the image's three VOLUMEs, only /lib/db is outside the service's volumes.
+    t.match(await apply({ disposable: [] }), {
+      code: 1,
+      stderr: /VOLUME at \/lib\/db, .*disposable: \["\/lib\/db"\]/,
+    });
+
+    // The migration (`beforeRollout`) succeeds only if it can read db.ini.
     const { code, stderr } = await apply({
       command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
       files: [{ target: '/data/conf/db.ini', content: 'exit 0' }],
       beforeRollout: { command: ['sh', '-c', '. /data/conf/db.ini; exit 1'] },
     });
-    t.same(
-      [code, [...(stderr.match(/VOLUME at [^,]*/g) ?? [])]],
-      [0, ['VOLUME at /lib/db']],
-      stderr,
-    );
-    t.match(await client.cluster.getAlerts(), [{ code: 'imageVolumeNotKept', subject: 'db' }]);
+    t.equal(code, 0, stderr);
+    t.same(await client.cluster.getAlerts(), []);
 
-    // A dry run repeats the warning for another tag, but not for another image.
-    t.match(await apply({ image: 'database:2' }, '--dry-run'), { stdout: /VOLUME at \/lib\/db/ });
-    t.notMatch((await apply({ image: IMAGE }, '--dry-run')).stdout, /VOLUME/);
+    // A dry run warns of the path for another tag, but not for another image.
+    const dryRun = async (image: string) =>
+      (await apply({ image, disposable: [] }, '--dry-run')).stdout;
+    t.match(await dryRun('database:2'), /VOLUME at \/lib\/db/);
+    t.notMatch(await dryRun(IMAGE), /VOLUME/);
+
+    // The old instance would have to stop first, so the preflight must find the new VOLUME.
+    build('moved', 'VOLUME /var/moved');
+    const { instances } = await client.services.get('db');
+    t.match(await apply({ image: 'moved' }), { code: 1, stderr: /VOLUME at \/var\/moved/ });
+    t.match((await client.services.get('db')).instances, [
+      { id: instances[0]?.id, state: 'healthy' },
+    ]);
 
     // A migration can read the volume, but cannot write to it.
     const command = ['sh', '-c', 'cat /data/file >&2; echo more >> /data/file'];
@@ -76,7 +88,6 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       code: 1,
       stderr: /rows\n.*Read-only file system/,
     });
-    t.match(await apply({ image: IMAGE }, '--detach'), { stderr: /status warns of a VOLUME/ });
     await client.services.delete('db');
   });
 

@@ -14,6 +14,7 @@ import { must } from '../../../src/model/util/invariant.js';
 import { describeRestorePlan } from '../../../src/protocol/text/volumes.js';
 import { STORE } from '../../support/backups/examples.js';
 import t from '../../support/exact-tap.js';
+import { VirtualCluster } from '../../support/manager/virtual-cluster.js';
 import { containing } from '../../support/pattern.js';
 import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
 
@@ -35,8 +36,9 @@ function apply(cluster: ServiceCluster, backups: object, services: object = { db
   return cluster.call('apply', { body: { name: 'shop', services, volumes } });
 }
 
-async function open(backups: object, services?: object): Promise<ServiceCluster> {
-  const cluster = await ServiceCluster.withWorkers(1);
+async function open(backups: object, services?: object, options = {}): Promise<ServiceCluster> {
+  const cluster = new ServiceCluster(await VirtualCluster.open(options));
+  await cluster.join('w1', 'a');
   const { to, credentials } = STORE;
   await cluster.call('setBackupStore', {
     body: { to, credentials, recoveryPublicKey: KEY.publicKey },
@@ -256,7 +258,12 @@ t.test('a database whose file does not declare its secret is told what to add', 
 });
 
 /** Submits the restore of the newest backup, and returns a function that takes the task's steps. */
-async function beginRestore(cluster: ServiceCluster, query: { test?: 'true' }, fields = {}) {
+async function beginRestore(
+  cluster: ServiceCluster,
+  query: { test?: 'true' },
+  fields = {},
+  body = {},
+) {
   const volumes = (await planRestore(cluster, query)).volumes.map(({ name, replaces, backup }) => ({
     name,
     replacedId: replaces?.id,
@@ -266,7 +273,7 @@ async function beginRestore(cluster: ServiceCluster, query: { test?: 'true' }, f
   }));
   const { taskId } = await cluster.call('restoreVolume', {
     ...named('shop.db'),
-    body: { nodeId: 'w1', volumes, test: 'test' in query },
+    body: { nodeId: 'w1', volumes, test: 'test' in query, ...body },
   });
   await cluster.elapse(1000);
 
@@ -345,6 +352,27 @@ t.test('a wrong file or reference is refused, and the check can be skipped', asy
   const skipped = await beginRestore(cluster, {}, { skipCheck: true });
   t.notMatch(JSON.stringify(await skipped.step('beginRestore')), /"check":/);
 });
+
+t.test(
+  'a worker must hide the old data, unless the user insists or an upgrade lasts',
+  async (t) => {
+    for (const [disabledControllers, allowUnisolated, mustHideOldData, isStored] of [
+      [[], false, true, false],
+      [[], true, false, true],
+      [['version'], false, false, false],
+      [['version'], true, false, false],
+    ] as const) {
+      const cluster = await open({ db: DUMP }, undefined, { disabledControllers });
+      await backUp(cluster);
+      const { step } = await beginRestore(cluster, {}, {}, { allowUnisolated });
+      t.match(await step('beginRestore'), { mustHideOldData });
+      t.equal(
+        'allowsUnisolated' in (cluster.state.volumes.backups.get('shop.db')?.restore ?? {}),
+        isStored,
+      );
+    }
+  },
+);
 
 /** Applies the file with a token of this role, and returns the codes of the volume's warnings. */
 async function applyAs(cluster: ServiceCluster, role: Role, backup: unknown): Promise<string[]> {

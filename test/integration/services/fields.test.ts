@@ -51,6 +51,7 @@ const VALUES: Required<ServiceDefinition> = {
   resources: { cpu: 0.5, memory: '2GiB', slots: 2 },
   ports: [{ name: 'http', containerPort: 8080 }],
   dependsOn: ['shop.db'],
+  disposable: ['/cache'],
   updateGroup: 'front',
   spreadBy: 'zone',
   route: { host: 'shop.example' },

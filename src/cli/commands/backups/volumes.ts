@@ -23,6 +23,7 @@ interface RestoreFlags extends ClusterFlags {
   readonly recoveryKeyFile?: readonly string[];
   readonly test?: boolean;
   readonly skipCheck?: readonly string[];
+  readonly allowUnisolated?: boolean;
   readonly yes?: boolean;
 }
 
@@ -83,6 +84,10 @@ export const restoreCommand = (): Command =>
       "do not check that the service finds this volume's restored dump, as for a cache whose keys have expired (repeatable)",
       collect,
     )
+    .option(
+      '--allow-unisolated',
+      "continue even if the worker cannot hide the volume's old directory from the program that loads the dump",
+    )
     .option('--yes', 'do not ask for confirmation')
     .action((name: string, flags: RestoreFlags) =>
       withClient(flags, (client) => restore(client, name, flags)),
@@ -117,7 +122,12 @@ async function restore(client: Client, name: string, flags: RestoreFlags): Promi
     ).catch(() => {});
   };
   const { warnings } = await client.volumes
-    .restore(plan, { recoveryKeys, skipCheck, onTask })
+    .restore(plan, {
+      recoveryKeys,
+      skipCheck,
+      allowUnisolated: flags.allowUnisolated === true,
+      onTask,
+    })
     .finally(() => following.abort());
 
   for (const warning of warnings) printStderr(`Warning: ${sanitize(warning)}.`);

@@ -22,9 +22,11 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../../model/service.js';
+import { listCoveredPaths } from '../../../model/services/image-volumes.js';
 import { findLocalImage } from '../../../model/services/local-images.js';
 import { TASK_OPTIONS, type Task } from '../../../model/task.js';
 import type { PayloadReader } from '../../../model/tasks/payload.js';
+import { hasRule } from '../../../model/versions.js';
 import { volumesOf } from '../../../model/volume.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { createInstanceProof } from '../../keys/instance-proof.js';
@@ -93,8 +95,16 @@ export function withInstance(
       version: instance.version,
       healthyDeadline,
       imageDigest,
+      ...getImageCheck(state, service, version),
     },
   };
+}
+
+/** Nothing is refused during an upgrade, because a service cannot have `disposable` yet. */
+function getImageCheck(state: ClusterState, service: Service, version: ServiceVersion) {
+  if (!hasRule(state, 'coveredImageVolumes')) return null;
+  const coveredPaths = listCoveredPaths(service, version);
+  return coveredPaths && { coveredPaths };
 }
 
 /** The proof is an ordinary variable of the run, so that a node of any release passes it on. */
@@ -178,7 +188,12 @@ export function withRollout(assignment: Assignment, spec: Task, state: ClusterSt
     ...withSecrets(assignment, spec, state, version.secrets),
     config: getRunConfig(state, version),
     ...(imageDigest !== null && { imageDigest }),
-    ...(preflight && { preflight: getPreflightOptions(service, template, services) }),
+    ...(preflight && {
+      preflight: {
+        ...getPreflightOptions(service, template, services),
+        ...getImageCheck(state, service, version),
+      },
+    }),
   };
 }
 

@@ -26,6 +26,7 @@ import type { AttemptContext } from './context.js';
 import { buildCreateRequest } from './create-request.js';
 import { NETWORK_NOT_FOUND } from './exits/error-outcome.js';
 import { pullImage } from './images/pull.js';
+import { refuseUncoveredVolumes } from './images/uncovered-volumes.js';
 import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './logs/output.js';
 import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
 import { prepareMounts } from './mounts/image-mounts.js';
@@ -140,6 +141,7 @@ export class ContainerSetup {
       this.#context.images.use(run.image);
       const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
+      await refuseUncoveredVolumes(docker, this.#assignment, image);
       const prepared = await this.#prepareImageMounts({ ...run, image });
       this.#lateMounts = prepared.lateMounts;
       const joined = await this.#joinNetwork(prepared.run);

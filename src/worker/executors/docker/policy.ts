@@ -44,6 +44,7 @@ export const ALLOW_ALL: ContainerPolicy = {
 export class PolicyError extends Error {
   readonly code:
     | 'grantMissing'
+    | 'imageVolumeNotKept'
     | 'mountNotAllowed'
     | 'mountMissing'
     | 'userNotAllowed'

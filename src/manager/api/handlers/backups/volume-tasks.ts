@@ -46,6 +46,7 @@ import { toWallTime } from '../../../../model/dates.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion, isRollingOut } from '../../../../model/service.js';
 import { must, unreachable } from '../../../../model/util/invariant.js';
+import { hasRule } from '../../../../model/versions.js';
 import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.js';
 import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.js';
 import { formatTimeline } from '../../../../protocol/cluster-timeline.js';
@@ -316,7 +317,9 @@ function beginRestore(attempt: VolumeAttempt): StepResults['beginRestore'] {
       (service) => getVersion(service).template.task.run.type === 'exec',
     ),
   }));
-  return { isDone, isTest, volumes, loaders: isDone ? [] : listLoaders(attempt) };
+  const mustHideOldData =
+    hasRule(state, 'isolatedRestores') && attempt.record.restore?.allowsUnisolated !== true;
+  return { isDone, isTest, mustHideOldData, volumes, loaders: isDone ? [] : listLoaders(attempt) };
 }
 
 async function signDownload(

@@ -18,6 +18,7 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import { inScope, scopeOf } from '../../../../model/access/scope.js';
 import { hasOptedOut, type RestorePart } from '../../../../model/backups/volumes.js';
 import type { TaskId } from '../../../../model/ids.js';
+import { hasRule } from '../../../../model/versions.js';
 import type { RestoreBody, RestorePlan } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, type QuorateError } from '../../../../protocol/errors.js';
 import { requireStore } from '../../../backups/cluster-store.js';
@@ -164,7 +165,12 @@ async function submitRestore(
   );
 
   if (plan.volumes.length !== body.volumes.length) throw planHasChanged();
-  const parts = plan.volumes.map((volume) => toRestorePart(replica.state, volume, body.volumes));
+  // No worker refuses a restore during an upgrade, so there is nothing to allow.
+  const allowsUnisolated = body.allowUnisolated && hasRule(replica.state, 'isolatedRestores');
+  const parts = plan.volumes.map((volume) => ({
+    ...toRestorePart(replica.state, volume, body.volumes),
+    ...(allowsUnisolated && { allowsUnisolated }),
+  }));
 
   const command = {
     type: 'restoreVolume',

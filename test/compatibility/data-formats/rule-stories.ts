@@ -37,6 +37,8 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   exactValues: 'test/integration/cluster/task-rules.test.ts',
   irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',
+  coveredImageVolumes: 'test/integration/services/image-volumes.test.ts',
+  isolatedRestores: 'test/integration/backups/safeguards.test.ts',
   queueControlGrants: 'test/integration/manager/access/queue-control.test.ts',
 };
 

@@ -245,6 +245,7 @@ async function addVolumes(client: Client): Promise<void> {
     services: {
       db: {
         image: 'postgres:17',
+        disposable: ['/var/cache'],
         replicas: 0,
         ports: [{ name: 'sql', containerPort: 5432, static: 5432, bind: 'advertised' }],
         env: { POSTGRES_PASSWORD: { secret: 'db' } },

@@ -240,6 +240,8 @@ export async function playStory(
   await report('ready', 'succeeded', 'succeeded', {
     value: { deep: [1, null, 'ü'] },
     output: 'line\n',
+    stdoutMasked: true,
+    outputHasGap: true,
     outputTimes: [0, FAR_FUTURE],
     exitCode: 0,
   });
@@ -729,7 +731,7 @@ export async function playStory(
       type: 'restoreVolume',
       id: name,
       nodeId: nodeId('keeper'),
-      parts: [{ name, replacedId: '1', source }],
+      parts: [{ name, replacedId: '1', source, allowsUnisolated: true }],
     });
 
   const good = await begin({ type: 'backUpVolume', id: 'saved' });

@@ -4,10 +4,14 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { toPublicKey, toRecipient } from '../../../src/backups/keys.js';
 import { QuorateClient } from '../../../src/client/index.js';
+import { Restore } from '../../../src/installer/backups/restore.js';
+import { parseClusterFile } from '../../../src/installer/cluster-file.js';
+import { readGivenOrSavedKeys } from '../../../src/installer/recovery-keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import { skipWithout, startStore } from '../../support/backups/stores.js';
 import { CLI, cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t from '../../support/exact-tap.js';
+import { leaderless, toSituation } from '../../support/installer/cluster-story.js';
 import { freePort } from '../../support/manager/process-helpers.js';
 import { WAIT_MS } from '../../support/wait.js';
 
@@ -110,6 +114,48 @@ t.test('the recovery key was replaced', { skip: skipWithout('minio') }, async (t
       encoding: 'utf8',
     });
     t.match(result, { status: 0, stdout: /Type keep or new.*"recoveryKey":/s });
+  });
+
+  await t.test('cluster apply asks too, and saves a new key on this computer', async (t) => {
+    Object.assign(process.env, store.env, { XDG_CONFIG_HOME: path('config') });
+    const backups = { to: store.address.to, endpoint: store.address.endpoint };
+    const text = `package: 0.8.0\nmachines: { a1: { address: 127.0.0.1 } }\nbackups: ${JSON.stringify(backups)}`;
+    const file = parseClusterFile(text, 'cluster.yaml', { agent: [], manager: [], worker: [] });
+    const situation = toSituation({ members: '', file: 'a1', cluster: leaderless(null) });
+
+    /** Resolves with the public key that the founder gets. */
+    const run = async (choices: object): Promise<unknown> => {
+      const defaults = {
+        backup: old.id,
+        isDrill: false,
+        withSecrets: false,
+        lostNodes: [],
+        uncheckedVolumes: [],
+      };
+      const options = { ...defaults, confirm: async () => true, ...choices };
+      const restore = new Restore(options as never, file, [local.recoveryKeyFile]);
+      const { steps } = await restore.makePlan(situation, [], temporary(t));
+      await restore.confirm();
+
+      let publicKey: unknown;
+      const nothing = async () => {};
+      const host = {
+        ...{ noteRestoring: nothing, install: nothing, stopIfEmpty: nothing },
+        async restore(...args: unknown[]) {
+          publicKey = args[3];
+          return { cluster: 'c' };
+        },
+      };
+      for (const step of steps)
+        if (step.kind === 'restore')
+          await restore.putBackup(step.machine, step.record, [], () => host as never);
+      return publicKey;
+    };
+
+    await t.rejects(run({}), /--next-key/);
+    t.equal(await run({ isDrill: true }), null);
+    t.equal(await run({ nextKey: 'keep' }), null);
+    t.same([await run({ nextKey: 'new' })], readGivenOrSavedKeys([]).map(toPublicKey));
   });
 
   await t.test('the restored cluster uses only the chosen key', async (t) => {

@@ -3,9 +3,9 @@ import { makePlan } from '../../../src/installer/plan/make-plan.js';
 import { EMPTY_PLAN } from '../../../src/installer/plan/plan.js';
 import { type RunContext, StepRunner } from '../../../src/installer/steps.js';
 import t from '../../support/exact-tap.js';
+import { NEW, toSituation } from '../../support/installer/cluster-story.js';
 import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.js';
 import { containing } from '../../support/pattern.js';
-import { NEW, toSituation } from './cluster-story.js';
 
 const BEGUN = 'the restart has begun';
 

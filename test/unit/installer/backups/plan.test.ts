@@ -27,7 +27,7 @@ import { type CurrentStore, planStore } from '../../../../src/installer/plan/bac
 import type { RestoreRecord } from '../../../../src/installer/plan/facts.js';
 import { DEFAULT_RETENTION } from '../../../../src/model/backups/store.js';
 import t from '../../../support/exact-tap.js';
-import { formatStep, leaderless, toSituation } from '../cluster-story.js';
+import { formatStep, leaderless, toSituation } from '../../../support/installer/cluster-story.js';
 
 /** The note that a restore leaves on the machines. The founder gets the backup. */
 const RECORD: RestoreRecord = {

@@ -18,7 +18,6 @@ import {
 import type { LedCluster, MachineFacts, Reached } from '../../../../src/installer/plan/facts.js';
 import { makePlan } from '../../../../src/installer/plan/make-plan.js';
 import t from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
 import {
   EMPTY,
   formatStep,
@@ -29,7 +28,8 @@ import {
   type Story,
   toSituation,
   unit,
-} from '../cluster-story.js';
+} from '../../../support/installer/cluster-story.js';
+import { containing } from '../../../support/pattern.js';
 
 /** The plan with its steps as text. Uploads and checks are left out, unless `allSteps`. */
 function plan(story: Story, { allSteps = false } = {}) {

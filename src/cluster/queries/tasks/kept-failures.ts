@@ -11,7 +11,7 @@ import { workflowOf } from '../../../model/workflow.js';
 import { getQueueSettings } from '../../state/queues/table.js';
 import type { ClusterState } from '../../state/state.js';
 import { type OutcomeCounts, readPack, type Slot } from '../../state/tasks/finished.js';
-import { getSlot, headBytes, type SlotGroup } from '../../state/tasks/pack-header.js';
+import { getCountedSlot, headBytes, type SlotGroup } from '../../state/tasks/pack-header.js';
 import type { Reader } from '../workflows/workflows.js';
 
 const lacksRetention = ({ queues }: ClusterState, queue: string): boolean =>
@@ -58,7 +58,7 @@ export function countKeptFailures(
 
     if (!isOld(head.untilMs)) {
       const { header } = readPack(state.finished, head.first, lookup);
-      const slots = header.ids.map((_, offset) => getSlot(header, offset));
+      const slots = header.ids.map((_, offset) => getCountedSlot(header, offset));
       groups = slots.filter((slot) => isKeptFailure(state, slot) && isOld(slot.finishedAt));
     }
     for (const { kind, queue, removable } of groups)

@@ -133,18 +133,29 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
   }
 
   // PERF: unlike push, concat reserves no spare capacity.
-  summary.groups = summary.groups.concat(getSlot(header, offset));
+  summary.groups = summary.groups.concat(getCountedSlot(header, offset));
 }
 
-/** One slot, as a group of its own. */
-export const getSlot = (header: FinishedHeader, offset: number): CountedGroup => ({
+/** One slot, as a group of its own. Its fields are part of the digest that the managers compare. */
+export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
   kind: header.kinds[offset] as TaskKind,
   queue: header.queues[offset] as string,
   state: header.states[offset] as SlotState,
   finishedAt: header.finishedAt[offset] as ClusterTime,
   heldUntil: header.heldUntil[offset] as ClusterTime,
-  removable: header.heldUntil[offset] === UNTIL_UNDONE ? 0 : 1,
 });
+
+export function getCountedSlot(header: FinishedHeader, offset: number): CountedGroup {
+  const { kind, queue, state, finishedAt, heldUntil } = getSlot(header, offset);
+  return {
+    kind,
+    queue,
+    state,
+    finishedAt,
+    heldUntil,
+    removable: heldUntil === UNTIL_UNDONE ? 0 : 1,
+  };
+}
 
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */
 let cached = { name: '', hash: handlerHash('') };

@@ -505,6 +505,8 @@ t.test("retention keeps a child's outstanding undoing, and what its retry needs"
   t.equal(log.at(-1), '-taxi');
 
   await cluster.advance('30d');
+  // The workflow of the children has failed, so it does not expire, but nothing holds it any more.
+  await client.purgeTasks(0, { kind: 'workflow' });
   t.same([await listStates(), await client.listTasks({ kind: 'workflow' })], [[], []]);
 });
 

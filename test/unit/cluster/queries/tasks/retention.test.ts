@@ -10,6 +10,7 @@
 
 import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
 import { findTask } from '../../../../../src/cluster/queries/views.js';
+import { readFinishedSlots } from '../../../../../src/cluster/state/comparable-records.js';
 import { taskRetentionController } from '../../../../../src/manager/leadership/controllers/retention.js';
 import { parseTimingAndLimits } from '../../../../../src/manager/numeric-options.js';
 import {
@@ -319,3 +320,14 @@ t.test('history decides nothing: the same tasks start if each is deleted at its 
   t.ok(starts.length > 4 && starts.length < 10);
   t.same(getStarts({ isDeleting: true }), starts);
 });
+
+t.test(
+  'the digest of a finished task has the fields that the previous release hashes',
+  async (t) => {
+    const cluster = createCluster();
+    run(cluster, ['bad']);
+    const [, pack] = [...cluster.restarted.records].find(([key]) => key.startsWith('f/')) ?? [];
+    const [[, , slot]] = readFinishedSlots(pack as Uint8Array) as [[number, string, object]];
+    t.same(Object.keys(slot), ['kind', 'queue', 'state', 'finishedAt', 'heldUntil']);
+  },
+);

@@ -7,6 +7,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { END_KEY, HEAD_KEY, LOG } from './keys.js';
+import { toFileName } from './leveldb/log.js';
 
 /** Methods that the types of `level` omit, because browsers lack them. */
 export interface Compactable {
@@ -36,6 +37,8 @@ const POLL_MS = 50;
  * right after HEAD_KEY, which every batch writes.
  */
 const UNUSED_KEY = Buffer.concat([HEAD_KEY, Uint8Array.of(0)]);
+/** No record's key ends like this, because it is not valid UTF-8 and too long for the log. */
+const UNUSED_SUFFIX = Buffer.of(0, 0xff);
 const COUNTDOWN_BYTES = 6;
 
 /**
@@ -58,6 +61,8 @@ export class Compactor {
    */
   readonly #deleted = new Map<string, KeyRange>();
   #isCompacting = false;
+  /** Settles when the latest call of `run` or `rewriteAll` has ended. */
+  #latestJob: Promise<unknown> = Promise.resolve();
   #countdown = 2 ** (8 * COUNTDOWN_BYTES);
 
   constructor(database: Compactable, isNew: boolean) {
@@ -108,11 +113,59 @@ export class Compactor {
     return bytes;
   }
 
+  /** Compacts the key ranges that have deletions. It stops when the database is closed. */
+  run(): Promise<void> {
+    return this.#enqueue(() => this.#compactDeleted());
+  }
+
   /**
-   * Compacts the key ranges that have deletions. Only one call may run at a time. It stops when the
-   * database is closed.
+   * Rewrites every table, so that no deleted or overwritten value is left in the files. Resolves
+   * with false if the database was closed before the end.
    */
-  async run(): Promise<void> {
+  async rewriteAll(): Promise<boolean> {
+    await this.#enqueue(async () => {
+      // This also waits for the views that can still read the old values.
+      await this.#flush();
+
+      let first: Buffer = Buffer.from(HEAD_KEY);
+      for (const last of this.#splitRange({ first, last: Buffer.from(END_KEY) })) {
+        await this.#touchTables({ first, last });
+        await this.#compact(first, last);
+        first = last;
+      }
+      await this.#flush();
+    });
+    return this.#isOpen;
+  }
+
+  listTables(): { readonly name: string; readonly firstKey: Buffer }[] {
+    // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`.
+    const tables = this.#property('sstables').matchAll(/^ (\d+):\d+\['(.*?)' @ /gm);
+    return Array.from(tables, ([, number, firstKey = '']) => ({
+      name: toFileName(Number(number), 'ldb'),
+      firstKey: unescapeKey(firstKey),
+    }));
+  }
+
+  #enqueue(job: () => Promise<void>): Promise<void> {
+    const done = this.#latestJob.then(job);
+    this.#latestJob = done.catch(() => {});
+    return done;
+  }
+
+  /**
+   * LevelDB rewrites a table of the last level only if a newer table overlaps it, although that
+   * table may hold both a value and its deletion. So this deletes an unused key inside each table.
+   */
+  async #touchTables({ first, last }: KeyRange): Promise<void> {
+    for (const { firstKey } of this.listTables()) {
+      const key = Buffer.concat([firstKey, UNUSED_SUFFIX]);
+      const isInRange = key.compare(first) >= 0 && key.compare(last) <= 0;
+      if (isInRange && this.#isOpen) await this.#database.del(key);
+    }
+  }
+
+  async #compactDeleted(): Promise<void> {
     if (this.#deleted.size === 0) return;
 
     for (const [kind, range] of [...this.#deleted]) {
@@ -127,6 +180,11 @@ export class Compactor {
     // LevelDB turns a write buffer into a table that holds both the values and their deletions. If
     // that table lands in the last level, LevelDB rewrites it only when a newer table overlaps it.
     // This last compaction also deletes the old files that an iterator kept open.
+    await this.#flush();
+  }
+
+  /** Turns the write buffer into a table, and compacts that table. */
+  async #flush(): Promise<void> {
     if (this.#isOpen) await this.#database.del(UNUSED_KEY);
     await this.#compact(UNUSED_KEY, UNUSED_KEY);
   }
@@ -159,11 +217,8 @@ export class Compactor {
 
   /** Splits a range of keys into slices, and returns the last key of each slice. */
   #splitRange({ first, last }: KeyRange): Buffer[] {
-    // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`.
-    const tables = this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm);
-    const starts = Array.from(tables, ([, firstKey = '']) => unescapeKey(firstKey));
-
-    const inside = starts
+    const inside = this.listTables()
+      .map(({ firstKey }) => firstKey)
       .filter((key) => key.compare(first) > 0 && key.compare(last) < 0)
       .sort(Buffer.compare);
     return [...inside.filter((_, index) => (index + 1) % TABLES_PER_SLICE === 0), last];

@@ -61,7 +61,10 @@ const PAGE_BYTES = 256 << 10;
  * Opens the storage on any device. Rejects with a StorageError if the device's data cannot be
  * trusted.
  */
-export async function openStorage(device: Device, options: EngineOptions): Promise<Storage> {
+export async function openStorage(
+  device: Device,
+  options: EngineOptions,
+): Promise<Storage & Pick<Engine, 'untilSwept'>> {
   const opened = await openDevice(device, options);
   const storage = new Engine(device, opened);
   await storage.begin();
@@ -410,6 +413,11 @@ class Engine implements Storage {
     yield* verifyRecords(this.#device, readPages(this.#device.pages(range, null), 'the state'));
     this.#assertUsable();
     deferral.markVerified();
+  }
+
+  /** Resolves when the compacted log entries and the replaced states have been deleted. */
+  untilSwept(): Promise<void> {
+    return this.#sweeper.untilIdle();
   }
 
   markSuspect(): void {

@@ -37,6 +37,7 @@ import {
   unmarkDamaged,
 } from './directory.js';
 import { openStorage } from './engine.js';
+import { type Erasable, LevelEraser } from './erase.js';
 import type { Head } from './head.js';
 import { createBatches } from './level-batch.js';
 import { inspectFiles, type TornTail } from './leveldb-files.js';
@@ -71,6 +72,7 @@ export interface LevelStorageOptions extends EngineOptions {
 
 export interface LevelStorage extends Storage {
   readonly compactor: Compactor;
+  readonly eraser: Erasable;
   /** The torn write that was dropped while opening the storage, or null if there was none. */
   readonly droppedTail: DroppedTail | null;
 }
@@ -87,7 +89,12 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
     // A damaged database that was moved aside is kept until its data has been restored.
     const isUnderRepair = storage.recovered.hardState.repair != null;
     if (!isUnderRepair) await dropQuarantine(directory);
-    return Object.assign(storage, { compactor: device.compactor, droppedTail: device.droppedTail });
+
+    const { compactor, deferral, droppedTail } = device;
+    const eraser = new LevelEraser(directory.databasePath, compactor, deferral, () =>
+      storage.untilSwept(),
+    );
+    return Object.assign(storage, { compactor, eraser, droppedTail });
   } catch (error) {
     await device.close().catch(() => undefined);
     throw toOpenError(directory.path, error);

@@ -49,6 +49,12 @@ export class Sweeper {
     this.#halted = true;
   }
 
+  /** Resolves when no job is left. Rejects if the sweeper was halted, and may have left some. */
+  async untilIdle(): Promise<void> {
+    while (this.#running !== null) await this.#running;
+    if (this.#halted) throw new Error('the storage has stopped');
+  }
+
   async stop(): Promise<void> {
     this.halt();
     await this.#running;

@@ -152,7 +152,7 @@ class Calls(unittest.TestCase):
         id = client.wait_for(client.submit("failFirst", max_attempts=1).id).id
         client.retry(id, fresh=True)
         self.assertEqual(client.wait_for(id).state, "failed")
-        client.retry(id, dependents=True, aborted_steps="keep")
+        client.retry(id, dependents=True, aborted_steps="keep", after_rollback=True)
         self.assertEqual(client.wait_for(id).state, "succeeded")
         self.assert_code("taskFinished", client.retry, id)
 

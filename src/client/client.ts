@@ -447,6 +447,9 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    * its work. The retry is then rejected, unless `abortedSteps` says whether to `repeat` such steps
    * or to `keep` their values. The choice also applies to children and to the members of a
    * workflow.
+   *
+   * If a member with `ranAndFailed` or `always` has run after a workflow's failure, it may have
+   * undone the work of other members. The retry is then rejected, unless you pass `afterRollback`.
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
@@ -456,13 +459,20 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       readonly dependents?: boolean;
       readonly fresh?: boolean;
       readonly abortedSteps?: 'repeat' | 'keep' | undefined;
+      readonly afterRollback?: boolean;
     } = {},
   ): Promise<RetriedTask> {
-    checkOptions('retry', options, { dependents: 'boolean', fresh: 'boolean', abortedSteps: true });
+    checkOptions('retry', options, {
+      dependents: 'boolean',
+      fresh: 'boolean',
+      abortedSteps: true,
+      afterRollback: 'boolean',
+    });
     const query: QueryOf<'retryTask'> = {
       ...(options.dependents === true && { dependents: 'retry' }),
       ...(options.fresh === true && { checkpoints: 'drop' }),
       ...(options.abortedSteps !== undefined && { abortedSteps: options.abortedSteps }),
+      ...(options.afterRollback === true && { afterRollback: true }),
     };
 
     const result = await this.caller.execute('retryTask', { params: { id }, query });
@@ -566,6 +576,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    *
    * A child task is left out, and counts as rejected, if one of its ancestors no longer waits for
    * it, for example because the parent has refunded the order. `retry` still runs such a child.
+   * Of the tasks that share a unique key with `coalesce` or `replace`, only the newest can run.
    * With `dryRun`, the call changes nothing, and reports how many tasks match and which of them
    * would be left out. A dry run does not predict a full queue or a unique key that is taken.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
@@ -577,6 +588,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       readonly dependents?: boolean;
       readonly fresh?: boolean;
       readonly abortedSteps?: 'repeat' | 'keep' | undefined;
+      readonly afterRollback?: boolean;
       readonly dryRun?: boolean;
       readonly onProgress?: (progress: BulkResult) => void;
     } = {},
@@ -585,14 +597,16 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       dependents: 'boolean',
       fresh: 'boolean',
       abortedSteps: true,
+      afterRollback: 'boolean',
       dryRun: 'boolean',
       onProgress: true,
     });
 
-    const { onProgress, abortedSteps, ...rest } = options;
+    const { onProgress, abortedSteps, afterRollback, ...rest } = options;
     const request = {
       ...rest,
       ...(abortedSteps !== undefined && { abortedSteps }),
+      ...(afterRollback === true && { afterRollback }),
       filter: toQuery(requireFilter('retryTasks', filter)),
     };
     return changeAll(this.caller, 'retryTasks', request, onProgress);
@@ -620,9 +634,11 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   }
 
   /**
-   * Deletes a finished task, with its input and result.
+   * Deletes a finished task with its input and result, and all its members, children and further
+   * descendants. A child whose undoing is outstanding stays. After an error, repeat the call.
    *
-   * @throws QuorateError taskNotFound, taskNotFinished.
+   * @throws QuorateError taskNotFound; taskNotFinished, also for a descendant; permissionDenied if
+   * the token may not delete every descendant.
    */
   deleteTask(id: string): Promise<void> {
     return this.caller.remove('deleteTask', id, 'taskNotFound');

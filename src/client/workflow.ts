@@ -54,7 +54,7 @@ export interface WorkflowClient {
   };
   waitFor(id: string, options?: WaitOptions): Promise<TaskView>;
   cancel(id: string, options?: { reason?: string; force?: boolean }): Promise<unknown>;
-  retry(id: string): Promise<unknown>;
+  retry(id: string, options?: { readonly afterRollback?: boolean }): Promise<unknown>;
 }
 
 /** A task that was added to a workflow. */
@@ -216,9 +216,12 @@ export class Workflow<
     await this.#client.cancel(this.id, options);
   }
 
-  /** Reruns the tasks that failed or were cancelled, and the tasks that follow them. */
-  async retry(): Promise<void> {
-    await this.#client.retry(this.id);
+  /**
+   * Reruns the tasks that failed or were cancelled, and the tasks that follow them. Once a rollback or
+   * cleanup has run after the failure, this needs `afterRollback`.
+   */
+  async retry(options?: { readonly afterRollback?: boolean }): Promise<void> {
+    await this.#client.retry(this.id, options);
   }
 
   #toDependsOn(dependencies: readonly WorkflowDependency[] | undefined) {

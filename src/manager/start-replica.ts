@@ -19,7 +19,9 @@ import { nextBoot } from './peers/copied-disks.js';
 import { createTcpTransport, type TcpTransport } from './peers/peers.js';
 import { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
+import { getDiskLevel, isAtLeast } from './shared/disk-space.js';
 import { DiskWatch } from './shared/disk-watch.js';
+import { runEraser } from './shared/eraser.js';
 import { isHostUnavailable, listenError } from './shared/listen-error.js';
 import { createPeerUsers } from './shared/local-users.js';
 import { warnOfSmallHeap } from './sizing.js';
@@ -91,6 +93,15 @@ export async function startReplica(
   });
   running = true;
   lifecycle.onStop(() => replica.stop());
+
+  const erasing = new AbortController();
+  lifecycle.onStop(() => erasing.abort());
+  const hasSpace = (): boolean =>
+    disk.space === null || !isAtLeast(getDiskLevel(disk.space), 'short');
+  void runEraser(
+    { replica, storage: storage.eraser, clock, logger, hasSpace, onDamage: lifecycle.fail },
+    erasing.signal,
+  );
 
   return { replica, transport, disk };
 }

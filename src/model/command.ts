@@ -82,6 +82,8 @@ type CommandBody =
       /** Refuses a child for which an ancestor no longer waits. A bulk retry sets this. */
       readonly unlessGivenUp?: true;
       readonly abortedSteps?: AbortedStepsChoice;
+      /** Continues a workflow although a rollback or cleanup has run after its failure. */
+      readonly afterRollback?: true;
     }
   | {
       readonly type: 'signal';
@@ -192,6 +194,10 @@ type CommandBody =
       readonly type: 'purge';
       readonly upTo: number;
       readonly seqs?: readonly number[];
+      /** A user has asked for this purge, so the tasks are erased from all files. */
+      readonly byUser?: true;
+      /** The tasks are descendants of this task, which a user is about to delete. */
+      readonly rootId?: TaskId;
       readonly retryWindowMs?: number;
     }
   /** Like `purge`, but for a single finished task. */

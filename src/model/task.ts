@@ -593,6 +593,8 @@ export const NEW_STATUS = {
   history: null as HistoryHeader | null,
   /** How often the task has been started afresh. This number is part of the keys of its steps. */
   generation: 0,
+  /** A user has deleted the task, and what other tasks still need must be erased later. */
+  isErased: false,
   /** Set when an attempt suspends the task, and cleared when the next attempt is assigned. */
   suspension: null as Suspension | null,
   /**

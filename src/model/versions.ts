@@ -124,6 +124,12 @@ export const RULES = {
   coveredImageVolumes: 11,
   /** The part of a restore has `allowsUnisolated`. Without it, the worker must hide the old data. */
   isolatedRestores: 11,
+  /** A retry that would continue a workflow after its rollback needs `afterRollback`. */
+  retriesAfterRollback: 11,
+  /** The `rootId` of a purge, with which a delete removes a task's descendants before the task. */
+  deletedDescendants: 11,
+  /** `removals` in the meta record, the `byUser` of a purge, and the status `isErased`. */
+  recordedRemovals: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -40,6 +40,9 @@ export const MAX_EARLIER_DEPENDENCIES = 10_000;
 /** How long a retried task waits for the retry of a dependency that has not succeeded. */
 export const RETRY_GRACE_MS = 60_000;
 
+/** A refusal names this flag, by which the dashboard knows that it can offer the choice. */
+export const AFTER_ROLLBACK_FLAG = '--after-rollback';
+
 export const NO_LINKS: TaskLinks = { dependsOn: [] };
 /**
  * As changes for `withLinkState`, this clears the link state. It also fixes the order of fields.

@@ -127,6 +127,11 @@ const TaskQuerySchema = Query({
   order: Type.Enum(['newest', 'oldest']),
   ...PageFields,
 });
+const AfterRollback = Type.Boolean({
+  description:
+    'Continues a workflow although a member with `ranAndFailed` or `always` has run after the failure, and may have undone the work of other members',
+});
+
 /** The fields with which `cancelTasks` and `retryTasks` select their tasks. */
 const BulkFields = {
   filter: Query({
@@ -232,6 +237,7 @@ const ROWS = {
         }),
       ),
       abortedSteps: Type.Optional(AbortedSteps),
+      afterRollback: Type.Optional(AfterRollback),
       fresh: Type.Optional(
         Type.Boolean({
           description:
@@ -248,6 +254,7 @@ const ROWS = {
           'Whether the tasks that ended because of this task are only reported, or are retried too. Default: report',
       }),
       abortedSteps: AbortedSteps,
+      afterRollback: AfterRollback,
       checkpoints: Type.Enum(['keep', 'drop'], {
         description:
           'With `drop`, a handler starts from the beginning, so its side effects will happen again. Default: keep',
@@ -496,6 +503,7 @@ const ROWS = {
   removeNode: { response: RevisionSchema },
   reportNode: { body: workers.ReportsBodySchema, response: workers.ReportsResponseSchema },
   renewLeases: { body: workers.RenewLeasesBodySchema, response: workers.RenewLeasesResponseSchema },
+  findDeletedLogs: { body: logs.DeletedLogsBodySchema, response: logs.DeletedLogsSchema },
   listResults: {
     query: Closed({
       task: Id,

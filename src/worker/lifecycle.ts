@@ -168,6 +168,7 @@ export class WorkerLifecycle {
     const { maxLogSize } = parts.options;
     const { logsDir } = parts.identity;
     if (logsDir !== null && maxLogSize !== 0) parts.logs.storeIn(logsDir, maxLogSize);
+    parts.logs.watchDeletions(() => parts.getLeaderAccess());
   }
 
   /** Starts the metrics server. Rejects if the worker cannot listen on the address. */

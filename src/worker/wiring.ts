@@ -16,6 +16,7 @@ import type { Resources } from '../model/task.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { type Logger, toLogger, withCurrentFields } from '../shared/logger.js';
 import { type Random, systemRandom } from '../shared/random.js';
+import type { LeaderAccess } from './connection/call-leader.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
 import type { WorkerContext } from './context.js';
@@ -171,6 +172,15 @@ export class WorkerParts implements WorkerContext {
     return this.identity.nodeId;
   }
 
+  /** The connection must exist. The node's id can change, so do not keep the result. */
+  getLeaderAccess(): LeaderAccess {
+    return {
+      connection: this.connection as ConnectionPort,
+      nodeId: this.nodeId,
+      clock: this.clock,
+    };
+  }
+
   get runsContainers(): boolean {
     if (this.containers !== null) return this.containers.available;
     return this.options.executors?.container !== undefined;
@@ -292,11 +302,7 @@ export class WorkerParts implements WorkerContext {
       replacements: new ReplacementWait(this.clock, () =>
         this.session.getReplacementWait(ASK_LEADER_MS),
       ),
-      resultSource: () => ({
-        connection: this.connection as ConnectionPort,
-        nodeId: this.nodeId,
-        clock: this.clock,
-      }),
+      resultSource: () => this.getLeaderAccess(),
       onDevicesChanged: this.reregister,
       getSlots: options.prefetch === false ? undefined : () => this.capacity.slots,
       instanceHost: {

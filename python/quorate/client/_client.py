@@ -248,6 +248,7 @@ class QuorateClient:
         dependents: bool = False,
         fresh: bool = False,
         aborted_steps: Literal["repeat", "keep"] | None = None,
+        after_rollback: bool = False,
     ) -> Task:
         """Runs a failed or cancelled task again, with all of its attempts restored.
 
@@ -255,17 +256,20 @@ class QuorateClient:
         did not succeed. With `dependents`, the tasks that ended because of this task run again too.
         With `fresh`, the task loses its checkpoints and steps, so its side effects will happen again.
         `aborted_steps` says what to do with a step that returned after a cancel had aborted it.
+        With `after_rollback`, a workflow continues although a rollback or cleanup has run after its failure.
 
         Raises the errors of `submit`, and QuorateError: taskNotFound, taskNotFinished, retryRejected.
         If the task has succeeded, the code is taskFinished.
         """
-        require_booleans(dependents=dependents, fresh=fresh)
+        require_booleans(dependents=dependents, fresh=fresh, after_rollback=after_rollback)
         query = {
             "dependents": "retry" if dependents else "report",
             "checkpoints": "drop" if fresh else "keep",
         }
         if aborted_steps is not None:
             query["abortedSteps"] = aborted_steps
+        if after_rollback:
+            query["afterRollback"] = "true"
 
         view = self._session.managers.call("retryTask", id, query=query)
         # Without a view, the task has already succeeded after an earlier try of this call.

@@ -4,6 +4,7 @@ import {
   ABORTED_STEPS_FLAG,
   type AbortedStepsChoice,
 } from '../../model/steps/history.js';
+import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { colorizeState, printStderr } from '../../terminal/output.js';
 import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/tasks/selection.js';
@@ -14,7 +15,15 @@ interface Flags extends SelectionFlags {
   dependents?: boolean;
   fresh?: boolean;
   abortedSteps?: AbortedStepsChoice;
+  afterRollback?: boolean;
 }
+
+const toOptions = ({
+  dependents = false,
+  fresh = false,
+  abortedSteps,
+  afterRollback = false,
+}: Flags) => ({ dependents, fresh, abortedSteps, afterRollback });
 
 /** A token with the role `read` may list the matching tasks, but may not ask for a prediction. */
 function skipIfDenied(error: unknown): null {
@@ -32,15 +41,17 @@ export const RETRY: TaskAction<Flags> = {
   states: ['failed', 'cancelled'],
   done: 'tried again',
   example: '--state failed --handler resize --since 2h',
-  actOnAll: (client, filter, { dependents = false, fresh = false, abortedSteps }, onProgress) =>
-    client.retryTasks(filter, { dependents, fresh, abortedSteps, onProgress }),
-  preview: (client, filter, { fresh = false, abortedSteps }) =>
-    client.retryTasks(filter, { fresh, abortedSteps, dryRun: true }).catch(skipIfDenied),
-  act: async (client, taskId, { dependents = false, fresh = false, abortedSteps }) => {
-    const task = await client.retry(taskId, { dependents, fresh, abortedSteps });
+  actOnAll: (client, filter, flags, onProgress) =>
+    client.retryTasks(filter, { ...toOptions(flags), onProgress }),
+  preview: (client, filter, flags) =>
+    client
+      .retryTasks(filter, { ...toOptions(flags), dependents: false, dryRun: true })
+      .catch(skipIfDenied),
+  act: async (client, taskId, flags) => {
+    const task = await client.retry(taskId, toOptions(flags));
     const ids = task.dependents ?? [];
     if (ids.length > 0) {
-      const heading = dependents
+      const heading = flags.dependents
         ? 'also tried again'
         : 'ended because of it, and need a retry of their own or --dependents';
       const shown = ids.length > MAX_SHOWN ? [...ids.slice(0, MAX_SHOWN), '...'] : ids;
@@ -68,6 +79,10 @@ export const command = (): Command =>
       )
         .choices(ABORTED_STEPS_CHOICES)
         .conflicts('fresh'),
+    )
+    .option(
+      AFTER_ROLLBACK_FLAG,
+      'continue a workflow although a member with ranAndFailed or always has run after the failure. The members that have succeeded do not run again, even if that member has undone their work',
     )
     .hook('preAction', (retry) => {
       if (retry.opts()['fresh'] === true)

@@ -25,6 +25,7 @@ import {
   type TaskState,
 } from '../../model/task.js';
 import type { TaskKind } from '../../model/tasks/kind.js';
+import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { ClusterVersion } from '../../model/versions.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
@@ -289,10 +290,12 @@ export interface Meta {
   readonly hasOldLeases?: boolean;
   /** The original cluster, if this cluster was restored from a backup. Absent if null. */
   readonly originId?: string | null;
+  /** Absent until something has been recorded. */
+  readonly removals?: Removals;
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
-  const { settings = DEFAULT_SETTINGS } = meta;
+  const { settings = DEFAULT_SETTINGS, removals = NO_REMOVALS } = meta;
   // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would lose
   // it.
   const hasOwnSettings = !sameJson({ ...DEFAULT_SETTINGS }, { ...settings });
@@ -311,6 +314,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     ...(hasOwnSettings && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
     ...(meta.originId != null && { originId: meta.originId }),
+    ...(removals !== NO_REMOVALS && { removals }),
   } satisfies Meta);
 }
 

@@ -12,12 +12,15 @@ import {
   type ClusterVersion,
   findRelease,
   getNewestVersion,
+  hasRule,
+  isVersionUnset,
   OLDEST_DATA_VERSION,
   OLDEST_PEER_VERSION,
   type Versions,
 } from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
 import type { ApplyContext } from '../state/state.js';
+import { beginRecordingRemovals } from './tasks/removals.js';
 
 /** Sets or cancels the next version. */
 export function planVersion(
@@ -36,7 +39,9 @@ export function setVersion(
 ): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);
+    const lacksRemovals = !isVersionUnset(state.version) && !hasRule(state, 'recordedRemovals');
     state.version = { number, release, next: null };
+    if (lacksRemovals && hasRule(state, 'recordedRemovals')) beginRecordingRemovals(state);
   }
   return { code: 'ok', revision: index };
 }

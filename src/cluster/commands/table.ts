@@ -138,7 +138,8 @@ const COMMANDS: {
   wake: { apply: wake, subject: task, permit: checkTask },
   updateTask: { apply: updateTask, subject: task, permit: checkTask },
   deleteTask: {
-    apply: (context, { taskId, retryWindowMs }) => deleteTask(context, taskId, retryWindowMs),
+    apply: (context, { taskId, retryWindowMs }) =>
+      deleteTask(context, taskId, { retryWindowMs, byUser: true }),
     subject: task,
     permit: checkTask,
   },

@@ -96,6 +96,7 @@ const {
   result: _result,
   history: _history,
   generation: _generation,
+  isErased: _isErased,
   suspension: _suspension,
   preemption: _preemption,
   prefetch: _prefetch,

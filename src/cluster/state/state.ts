@@ -28,6 +28,7 @@ import type { Submission, TaskState } from '../../model/task.js';
 import type { StopCause, TryOutcome } from '../../model/tasks/attempts.js';
 import type { TaskKind } from '../../model/tasks/kind.js';
 import type { Preemptor } from '../../model/tasks/preemption.js';
+import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import { type ClusterVersion, UNSET_VERSION } from '../../model/versions.js';
 import { Deployments } from './deployments.js';
@@ -103,6 +104,7 @@ export interface ClusterState {
    * original cluster. Otherwise null. Volumes are marked with this id.
    */
   originId: string | null;
+  removals: Removals;
   readonly payloads: PayloadStore;
   readonly histories: Histories;
   readonly nodes: Map<NodeId, NodeEntry>;
@@ -317,6 +319,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     preemptible: new Map(),
     hasOldLeases: false,
     originId: null,
+    removals: NO_REMOVALS,
     payloads: new PayloadStore(),
     histories: new Histories(),
     nodes: new Map(),

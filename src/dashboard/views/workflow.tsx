@@ -3,6 +3,7 @@
  * box in the graph of a workflow, and stands for one task or for many. The user can open a stage of
  * many tasks to list them.
  */
+
 import { useEffect, useRef } from 'preact/hooks';
 import { pluralize } from '../../model/text/counts.js';
 import { getGraphMaxAge } from '../../model/workflow.js';
@@ -20,6 +21,7 @@ import { FactList } from '../components/fact-list.js';
 import { Cause, Holdup } from '../components/workflows/causes.js';
 import { WorkflowGraphView } from '../components/workflows/graph.js';
 import { Progress } from '../components/workflows/progress.js';
+import { RollbackChoice } from '../components/workflows/rollback-choice.js';
 import { formatCounts, stageName } from '../components/workflows/stages.js';
 import { Members } from '../components/workflows/tasks.js';
 import { Timeline } from '../components/workflows/timeline.js';
@@ -75,6 +77,12 @@ export function Workflow({ id, query, scope }: DetailProps) {
         )}
       </div>
       <ErrorMessage error={act.error} />
+      <RollbackChoice
+        error={act.error}
+        retry={() =>
+          act.run(() => callApi('retryTask', { params, query: { afterRollback: true } }))
+        }
+      />
       <div class="flow-summary">
         <Progress counts={counts} />
         <p>

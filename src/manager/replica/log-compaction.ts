@@ -31,6 +31,9 @@ export class LogCompaction {
   #bytes = 0;
   /** The value of `#bytes` at the newest mark. */
   #markedBytes = 0;
+  /** The position of the latest compaction, which may not be on disk yet. */
+  #compactedIndex = 0;
+  #requested: SnapshotMeta | null = null;
 
   constructor(retainedBytes: number) {
     this.#retainedBytes = retainedBytes;
@@ -41,6 +44,7 @@ export class LogCompaction {
     this.#marks = new Denque();
     this.#bytes = 0;
     this.#markedBytes = 0;
+    this.#compactedIndex = applied.index;
     this.#marks.push({ ...applied, bytes: 0 });
   }
 
@@ -52,6 +56,11 @@ export class LogCompaction {
       const { configuration } = configurations.findLast((change) => change.index <= index) ?? base;
       this.#markIfDue(index, term, configuration);
     }
+  }
+
+  /** Asks for a compaction up to a position of the persisted state, however short the log is. */
+  request(position: SnapshotMeta): void {
+    this.#requested = position;
   }
 
   applied(entry: Entry, configuration: Configuration): void {
@@ -79,9 +88,11 @@ export class LogCompaction {
       this.#marks.shift();
     }
 
-    // Index 0 comes before the first entry, so there is nothing to delete up to it.
-    return found === null || found.index === 0
-      ? null
-      : { index: found.index, term: found.term, configuration: found.configuration };
+    const requested = streaming ? null : this.#requested;
+    const position =
+      requested !== null && requested.index > (found?.index ?? 0) ? requested : found;
+    if (position === null || position.index <= this.#compactedIndex) return null;
+    this.#compactedIndex = position.index;
+    return { index: position.index, term: position.term, configuration: position.configuration };
   }
 }

@@ -35,6 +35,7 @@
  */
 
 import type { Effects } from '../../../raft/effects.js';
+import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.js';
@@ -419,6 +420,22 @@ export class Replica {
     const written = this.#machine.writer.wait();
     this.#wake();
     return written;
+  }
+
+  /** Like `flush`, and resolves with the position of the persisted state in the log. */
+  async flushToPosition(): Promise<SnapshotMeta> {
+    await this.flush();
+    return this.#machine.writer.durable;
+  }
+
+  /**
+   * Asks for the log to be compacted up to a position from `flushToPosition`. Returns whether that
+   * compaction is on disk.
+   */
+  requestCompaction(position: SnapshotMeta): boolean {
+    this.#machine.writer.requestCompaction(position);
+    this.#wake();
+    return !this.isReplacing && this.#core.status().firstIndex > position.index;
   }
 
   /**

@@ -269,6 +269,10 @@ export class StateWriter {
     return this.#logCompaction.due(this.durable, streaming);
   }
 
+  requestCompaction(position: SnapshotMeta): void {
+    this.#logCompaction.request(position);
+  }
+
   written(write: StateWrite): void {
     write.durable();
     this.durable = write.applied;

@@ -66,6 +66,12 @@ export const nodeRoutes = {
     path: '/v1/nodes/:id/leases',
     summary: 'A worker gets or renews the leases of its exclusive attempts',
   },
+  findDeletedLogs: {
+    ...WORKER,
+    method: 'POST',
+    path: '/v1/nodes/:id/deleted-logs',
+    summary: 'A worker asks which of its stored logs belong to tasks that a user has deleted',
+  },
   listResults: {
     ...WORKER,
     method: 'GET',

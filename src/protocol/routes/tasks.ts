@@ -120,7 +120,8 @@ export const taskRoutes = {
     ...SUBMIT,
     method: 'DELETE',
     path: '/v1/tasks/:id',
-    summary: 'Delete a finished task, with its input and result',
+    summary:
+      'Delete a finished task with its input and result, and its members, children and further descendants',
   },
   explainTask: {
     ...LEADER_READ,

@@ -4,7 +4,8 @@
  */
 
 import { type Static, Type } from 'typebox';
-import { Closed, Duration, Nullable, Query } from './common.js';
+import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.js';
+import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from './common.js';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -91,4 +92,20 @@ export const LogQuerySchema = Query({
   }),
   wait: Duration('wait', 'How long to wait for new output'),
   consistency: Type.Enum(['linearizable', 'stale']),
+});
+
+const StoredLogRefSchema = Closed({
+  taskId: Id,
+  epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+  isRetained: Type.Boolean({ description: 'Whether the task has asked for a `logRetention`' }),
+});
+export type StoredLogRef = Static<typeof StoredLogRefSchema>;
+
+export const DeletedLogsBodySchema = Closed({
+  logs: ReadonlyList(StoredLogRefSchema, { maxItems: MAX_LOGS_PER_QUESTION }),
+});
+
+export const DeletedLogsSchema = Type.Object({
+  deletedRevision: Type.Integer({ description: 'Changes whenever a user deletes tasks' }),
+  epochs: ReadonlyList(Type.Integer(), { description: 'The logs that the worker must delete' }),
 });

@@ -16,7 +16,9 @@ export interface LeaderAccess {
  * Waits for a leader if there is none. Rejects when `signal` aborts, or with a QuorateError if the
  * leader's refusal `isFinal`, for example because the attempt is not current any more.
  */
-export async function callLeader<Route extends 'listResults' | 'readHistory' | 'takeVolumeStep'>(
+export async function callLeader<
+  Route extends 'listResults' | 'readHistory' | 'takeVolumeStep' | 'findDeletedLogs',
+>(
   { connection, nodeId, clock }: LeaderAccess,
   route: Route,
   request: { readonly query: object; readonly body: object | null },

@@ -2,6 +2,7 @@ import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fromFileName, toFileName } from '../../../system/entries.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
+import type { StoredLogRef } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -195,6 +196,26 @@ export class LogStore implements OutputStoreFactory {
   find(taskId: string, epoch: number): StoredLog | null {
     const entry = this.#entries.get(epoch);
     return entry?.taskId === taskId ? entry.log : null;
+  }
+
+  /** The number of logs. */
+  get size(): number {
+    return this.#entries.size;
+  }
+
+  list(): StoredLogRef[] {
+    return Array.from(this.#entries.values(), (entry) => ({
+      taskId: entry.taskId,
+      epoch: entry.epoch,
+      isRetained: isRetained(entry),
+    }));
+  }
+
+  /** Deletes a log. Returns false, and keeps the log, if its attempt is still running. */
+  removeFinished(epoch: number): boolean {
+    if (this.#entries.get(epoch)?.finishedAt === null) return false;
+    this.#remove(epoch);
+    return true;
   }
 
   close(): void {

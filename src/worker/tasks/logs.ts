@@ -3,7 +3,9 @@ import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
+import { callLeader, type LeaderAccess } from '../connection/call-leader.js';
 import { AttemptOutput, toLogResponse } from '../executors/output.js';
+import { type AskLeader, removeDeletedLogs } from './deleted-logs.js';
 import { LogStore } from './log-store.js';
 import type { OutputPrinter } from './output-printer.js';
 
@@ -23,6 +25,7 @@ export class TaskLogs {
   readonly #finished = new Map<number, { output: AttemptOutput; bytes: number }>();
   #finishedBytes = 0;
   #logStore: LogStore | null = null;
+  readonly #closed = new AbortController();
   /** Null unless the output is also printed to the worker's stdout. */
   readonly printer: OutputPrinter | null;
 
@@ -47,11 +50,21 @@ export class TaskLogs {
     }
   }
 
+  /** From now on, the stored logs of deleted tasks are deleted too. */
+  watchDeletions(getLeader: () => LeaderAccess): void {
+    if (this.#logStore === null) return;
+    const { signal } = this.#closed;
+    const ask: AskLeader = (logs) =>
+      callLeader(getLeader(), 'findDeletedLogs', { query: {}, body: { logs } }, signal);
+    void removeDeletedLogs(this.#logStore, ask, this.#clock, signal);
+  }
+
   get diskBytes(): number {
     return this.#logStore?.bytes ?? 0;
   }
 
   close(): void {
+    this.#closed.abort();
     this.#logStore?.close();
     this.printer?.flush();
   }

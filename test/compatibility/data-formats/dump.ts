@@ -15,6 +15,7 @@ import { parseAddressBook } from '../../../src/manager/membership/address-book.j
 import { restoreState } from '../../../src/manager/replica/load-state.js';
 import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
 import { isTaskEvent } from '../../../src/model/tasks/kind.js';
+import { NO_REMOVALS } from '../../../src/model/tasks/removals.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/read-identity.js';
 import { listRecords } from '../../support/cluster/live-records.js';
@@ -134,6 +135,7 @@ export async function dumpDirectory(directory: string): Promise<unknown> {
         }))
         .sort((a, b) => String(a.name).localeCompare(String(b.name))),
       paused: [...state.paused],
+      ...(state.removals !== NO_REMOVALS && { removals: state.removals }),
       access: {
         tokens: [...tokens.values()],
         nodeOwners: Object.fromEntries(nodeOwners),

@@ -157,4 +157,29 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
         .accepts({ type: 'removeToken', id: 'a' });
     },
   },
+
+  retriesAfterRollback: {
+    refunded() {
+      const refund = after(job(':refund'), ':ship', 'ranAndFailed');
+      const cluster = new RetryStory().accepts(
+        add(workflow('w', job(':charge'), job(':ship'), refund)),
+      );
+      cluster.run('w:charge').end('w:charge', 'succeeded').run('w:ship').end('w:ship', 'failed');
+      cluster.run('w:refund').end('w:refund', 'succeeded').apply(retry('w'));
+    },
+  },
+
+  deletedDescendants: {
+    unfinishedRoot() {
+      const cluster = new RetryStory().start('a').start('b').end('b', 'succeeded');
+      cluster.apply({ type: 'purge', upTo: 1, rootId: A });
+    },
+  },
+
+  recordedRemovals: {
+    deleted() {
+      const cluster = new RetryStory().start('a', { unique: { key: 'k', onConflict: 'coalesce' } });
+      cluster.end('a', 'succeeded').accepts(add(job('b', {}, 'a')), deleteTask('a'));
+    },
+  },
 };

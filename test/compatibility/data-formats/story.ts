@@ -213,7 +213,7 @@ export async function playStory(
   await assign('crashed', 'alone');
 
   await report('ready', 'forgotten', 'succeeded');
-  await propose({ type: 'purge', upTo: 1 });
+  await propose({ type: 'purge', upTo: 1, byUser: true });
 
   const unique = { key: 'coalesced', ttl: 0, maxWait: 0, onConflict: 'coalesce' } as const;
   for (const id of ['deleted', 'replaced', 'updated'])

@@ -491,3 +491,46 @@ async function measureLongestTask(browser: Browser, page: Page, address: string)
   if (longest === 0) throw new Error('the trace has no CPU times');
   return longest / 1000;
 }
+
+t.test('a retry after a rollback is refused, and then offered', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+
+  const cluster = await InProcessCluster.open(t, 1);
+  const managers = [cluster.addressOf(1)];
+  const client = cluster.closing(new QuorateClient({ managers }));
+  const shipped = new Set<string>();
+  const worker = new Worker({
+    managers,
+    dataDir: join(cluster.root, 'worker'),
+    logger: silentLogger,
+    handlers: {
+      work: () => null,
+      ship: (_, { taskId }) => {
+        if (shipped.has(taskId)) return;
+        shipped.add(taskId);
+        throw new Error('the carrier is down');
+      },
+    },
+  });
+  await cluster.closing(worker).start();
+
+  for (const [id, path] of [
+    ['first', 'workflows/first'],
+    ['second', 'tasks/second:ship'],
+  ] as const) {
+    const flow = client.workflow(id);
+    const charge = flow.add('work');
+    const ship = flow.add('ship', undefined, { id: 'ship', dependsOn: [charge], maxAttempts: 1 });
+    flow.add('work', undefined, { dependsOn: [{ task: ship, on: 'ranAndFailed' }] });
+    await flow.submit();
+    await client.waitFor(id);
+
+    const { page } = await openPage(browser, `${managers[0]}/${path}`);
+    await page.getByRole('button', { name: 'Retry', exact: true }).click();
+    await page.getByRole('button', { name: 'Retry despite the rollback' }).click();
+    await page.getByRole('button', { name: 'are you sure' }).click();
+    await waitFor('the retry', async () => (await client.getTask(id)).state === 'succeeded');
+    t.equal((await client.getTask(`${id}:ship`)).state, 'succeeded');
+  }
+});

@@ -100,7 +100,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'retention-ends-retry',
     'the purge of a member ends the retries of its kept workflow',
     'cluster/commands/tasks/purge',
-    'slot?.isDeleted !== true && !isComplete(task)',
+    '!isDeleted && !isComplete(task)',
     "task.status.state === 'pending'",
   ),
   wrongRule(

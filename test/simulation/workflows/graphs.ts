@@ -57,7 +57,11 @@ export class GraphWorkload {
 
     const id = random.pick(recent);
     if (action === 'cancel') return client.cancel(id, { force: random.chance(0.3) });
-    if (action === 'retry') return client.retry(id, { dependents: random.chance(0.5) });
+    if (action === 'retry')
+      return client.retry(id, {
+        dependents: random.chance(0.5),
+        afterRollback: random.chance(0.8),
+      });
     if (action === 'delete') return client.deleteTask(id);
     if (action === 'purge')
       return client.purgeTasks(0, {

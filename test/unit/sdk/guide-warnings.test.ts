@@ -11,7 +11,7 @@ async function start(t: Test, handlers: Handlers) {
   return { cluster, client: cluster.client };
 }
 
-t.test('the retry of a failed debounced task runs the old input last', async (t) => {
+t.test('only a retry by id runs the old input of a debounced task last', async (t) => {
   const inputs: unknown[] = [];
   let isDown = true;
   const { cluster, client } = await start(t, {
@@ -22,13 +22,17 @@ t.test('the retry of a failed debounced task runs the old input last', async (t)
   });
   const debounce = { delay: '5s', unique: { key: 'shop', onConflict: 'coalesce' } } as const;
 
-  await client.submit('reindex', 'old', debounce);
+  const { id } = await client.submit('reindex', 'old', debounce);
   await cluster.advance('10s');
   isDown = false;
   await client.submit('reindex', 'new', debounce);
   await cluster.advance('10s');
 
   await client.retryTasks({ state: 'failed' });
+  await cluster.advance('10s');
+  t.same(inputs, ['new']);
+
+  await client.retry(id);
   await cluster.advance('10s');
   t.same(inputs, ['new', 'old']);
 });

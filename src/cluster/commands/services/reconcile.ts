@@ -226,7 +226,8 @@ function deleteOldFailures(context: ApplyContext, { id, failures }: Service): vo
   const retryWindowMs = 0;
   for (const { instanceId } of failures.slice(0, -MAX_FAILURES)) {
     const task = findFinished(context.state.finished, instanceId, context.lookup);
-    if (task?.options.serviceId === id) deleteTask(context, instanceId, retryWindowMs);
+    if (task?.options.serviceId === id)
+      deleteTask(context, instanceId, { retryWindowMs, byUser: false });
   }
 }
 

@@ -26,6 +26,7 @@ import {
 import { EVENT_KINDS, isJob } from '../../../model/tasks/kind.js';
 import { createTask, withOptions } from '../../../model/tasks/spec.js';
 import type { ClusterTime } from '../../../model/time.js';
+import { hasRule } from '../../../model/versions.js';
 import { isComplete, workflowOf } from '../../../model/workflow.js';
 import { sortedStrings } from '../../codec/json.js';
 import { holdsTask } from '../../codec/records.js';
@@ -43,10 +44,19 @@ import {
 } from '../../state/tasks/finished.js';
 import { deletePayload, payloadsOf } from '../../state/tasks/payloads.js';
 import { hashString } from '../../state/util/id-hash.js';
+import { recordDeletion, recordRemovedSuccess } from './removals.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
 const MAX_LIST_MS = 600_000;
+
+interface Removal {
+  readonly retryWindowMs: number;
+  /** Whether a user has asked for the removal, so that the data must be erased from all files. */
+  readonly byUser: boolean;
+  /** Whether a tombstone gives up what nothing needs at once, and not only at its `heldUntil`. */
+  readonly clearsTombstones?: boolean;
+}
 
 /**
  * Purges all slots up to the number `upTo`, and those in `seqs`. Tasks that a halted group needs
@@ -54,15 +64,48 @@ const MAX_LIST_MS = 600_000;
  */
 export function purgeTasks(
   context: ApplyContext,
-  { upTo, seqs = [], retryWindowMs = 0 }: Extract<Command, { type: 'purge' }>,
+  command: Extract<Command, { type: 'purge' }>,
 ): Outcome {
-  const { queues } = context.state;
-  const slots = listSlots(context, upTo, seqs).filter((slot) => !isKeptByHalt(queues, slot));
-  clearSlots(context.state, slots, retryWindowMs, new Needs(context));
+  const { state } = context;
+  const { upTo, seqs = [], retryWindowMs = 0, byUser = false, rootId } = command;
+  const selected = listSlots(context, upTo, seqs);
+  if (rootId !== undefined && hasRule(state, 'deletedDescendants'))
+    return deleteDescendants(context, rootId, selected, retryWindowMs);
+
+  const slots = selected.filter((slot) => !isKeptByHalt(state.queues, slot));
+  clearSlots(state, slots, new Needs(context), { retryWindowMs, byUser });
   return { code: 'ok', revision: context.index };
 }
 
-export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: number): Outcome {
+/** Deletes these tasks as `deleteTask` would if their root and the tasks between were gone. */
+function deleteDescendants(
+  context: ApplyContext,
+  rootId: TaskId,
+  selected: readonly Slot[],
+  retryWindowMs: number,
+): Outcome {
+  const { state } = context;
+  // Somebody may have retried the root, or one of the tasks, since the leader has selected them.
+  const root = state.tasks.get(rootId);
+  if (root !== undefined)
+    return { code: 'taskNotFinished', taskId: rootId, state: root.status.state };
+  const slots = selected.filter((slot) => slot.state !== 'retried');
+
+  for (const slot of slots) if (!slot.isDeleted) releaseHaltAndKey(state, slot.getTask());
+
+  // If the root holds the children of a parent that stays, that parent's undo needs their histories.
+  const keepsInputs = findRemains(context, rootId)?.own.links?.owner !== undefined;
+  const needs = new Needs(context, { keepsInputs, deletedRootId: rootId });
+  clearSlots(state, slots, needs, { retryWindowMs, byUser: true, clearsTombstones: true });
+  return { code: 'ok', revision: context.index };
+}
+
+function releaseHaltAndKey(state: ClusterState, task: Task): void {
+  removeHalt(state.queues, task.id);
+  if (task.status.state !== 'succeeded') state.uniqueKeys.dropRetained(task);
+}
+
+export function deleteTask(context: ApplyContext, id: TaskId, removal: Removal): Outcome {
   const { state, index, lookup } = context;
   const unfinished = state.tasks.get(id);
   if (unfinished !== undefined)
@@ -79,9 +122,8 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     getEventQueues(task),
   );
 
-  removeHalt(state.queues, id);
-  if (task.status.state !== 'succeeded') state.uniqueKeys.dropRetained(task);
-  clearSlots(state, [slot], retryWindowMs, new Needs(context, { keepsInputs: false }));
+  releaseHaltAndKey(state, task);
+  clearSlots(state, [slot], new Needs(context, { keepsInputs: false }), removal);
   return { code: 'ok', revision: index };
 }
 
@@ -106,21 +148,42 @@ export function markRetried(context: ApplyContext, task: Task): void {
 function clearSlots(
   state: ClusterState,
   slots: readonly Slot[],
-  retryWindowMs: number,
   needs: Needs,
+  { retryWindowMs, byUser, clearsTombstones = false }: Removal,
 ): void {
   const { nowMs } = state;
   const tombstones: [Slot, Tombstone][] = [];
   for (const slot of slots) {
-    const tombstone = holdsTask(slot.state)
-      ? (needs.toNeededTombstone(slot, retryWindowMs) ??
-        toUnneededTombstone(slot, retryWindowMs, nowMs))
-      : reviseTombstone(slot, needs, nowMs);
-    if (tombstone !== null) tombstones.push([slot, tombstone]);
+    const tombstone =
+      holdsTask(slot.state) || clearsTombstones
+        ? (needs.toNeededTombstone(slot, retryWindowMs) ??
+          toUnneededTombstone(slot, retryWindowMs, nowMs))
+        : reviseTombstone(slot, needs, nowMs);
+    if (tombstone !== null)
+      tombstones.push([slot, byUser ? markErased(state, tombstone) : tombstone]);
   }
+
+  if (tombstones.some(([slot, tombstone]) => byUser || releasesErasedData(slot, tombstone)))
+    recordDeletion(state, byUser ? slots : []);
 
   for (const [slot, tombstone] of tombstones) releaseSlot(state, slot, tombstone);
   Slot.replace(state.finished, tombstones);
+}
+
+/** Notes in a tombstone that the data which it keeps for other tasks must be erased later. */
+function markErased(state: ClusterState, tombstone: Tombstone): Tombstone {
+  const { task } = tombstone;
+  if (!task?.status.finishedSeq || !hasRule(state, 'recordedRemovals')) return tombstone;
+  const status = { ...task.status, isErased: true };
+  return { ...tombstone, task: createTask(task, task.submitted, task.queuedSeq, status) };
+}
+
+/** Whether the new tombstone has less of a task that a user has deleted earlier. */
+function releasesErasedData(slot: Slot, { task }: Tombstone): boolean {
+  if (!slot.isDeleted) return false;
+  const { status, own } = slot.getTask();
+  const isUnchanged = task?.status.isErased && task.own.links?.isDigest === own.links?.isDigest;
+  return status.isErased && !isUnchanged;
 }
 
 /** Removes from the rest of the state what the slot has and its new tombstone does not keep. */
@@ -128,6 +191,7 @@ function releaseSlot(state: ClusterState, slot: Slot, { task }: Tombstone): void
   // The payloads and the history of a retried task now belong to its next run.
   if (slot.state === 'retried') return;
   const { counts, graph } = state;
+  recordRemovedSuccess(state, slot);
   if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
 
   // An *early end* records that a task has finished before its own dependencies. Only dependents
@@ -160,7 +224,7 @@ function toUnneededTombstone(slot: Slot, retryWindowMs: number, nowMs: ClusterTi
   const purged = slot.getTask();
   const heldUntil = purged.submitted.at + retryWindowMs;
   if (heldUntil <= nowMs) return EMPTY;
-  return { state: 'deleted', heldUntil, task: withoutOutcome(digestTask(purged)) };
+  return { state: 'deleted', heldUntil, task: withoutOutcome(ensureDigest(slot, purged)) };
 }
 
 /**
@@ -170,12 +234,19 @@ function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombston
   if (slot.heldUntil <= nowMs) return needs.toNeededTombstone(slot, 0) ?? EMPTY;
   if (!needs.hasUnusedPayload(slot)) return null;
 
-  const kept = slot.getTask();
-  // Only a member's tombstone can still have the whole spec. Other tombstones hold a digest, and
-  // digesting that again would change its hash.
-  const task = kept.own.links && !kept.own.links.isDigest ? digestTask(kept) : kept;
+  const task = ensureDigest(slot, slot.getTask());
   const rest = needs.isDependency(task.id) ? task : withoutOutcome(task);
   return { state: 'deleted', heldUntil: slot.heldUntil, task: rest };
+}
+
+/**
+ * Only a member's tombstone can still have the whole spec. Other tombstones hold a digest, and
+ * digesting that again would change its hash.
+ */
+function ensureDigest(slot: Slot, task: FullTask): FullTask {
+  const { links } = task.own;
+  const isWhole = !slot.isDeleted || (links !== null && !links.isDigest);
+  return isWhole ? digestTask(task) : task;
 }
 
 /** Bounds on the time until a kept tombstone is checked again, which grows with its age. */
@@ -194,11 +265,17 @@ type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolea
 export class Needs {
   readonly #context: Reader;
   readonly #keepsInputs: boolean;
+  readonly #deletedRootId: TaskId | null;
   /** Caches `#findNeededWorkflow`. Null means that the workflow no longer needs its members. */
   readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
 
-  /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */
-  constructor(context: Reader, { keepsInputs = true } = {}) {
+  /**
+   * With `keepsInputs`, members keep their input if a retry of their workflow could run them. With
+   * `deletedRootId`, all questions are about descendants of that task, which counts as deleted
+   * together with its descendants.
+   */
+  constructor(context: Reader, { keepsInputs = true, deletedRootId = null as TaskId | null } = {}) {
+    this.#deletedRootId = deletedRootId;
     this.#context = context;
     this.#keepsInputs = keepsInputs;
   }
@@ -217,12 +294,12 @@ export class Needs {
     if (task.status.finishedAt === null || !isNeeded) return null;
 
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
-    const staysAsItIs = slot.isDeleted || (isPartOfNeededWork && this.#keepsInputs && mayRerun);
+    const staysAsItIs = this.#keepsInputs && (slot.isDeleted || (isPartOfNeededWork && mayRerun));
     const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
       heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
-      task: staysAsItIs ? task : digestTask(task),
+      task: staysAsItIs ? task : ensureDigest(slot, task),
     };
   }
 
@@ -247,12 +324,20 @@ export class Needs {
    * Whether this is the workflow of a task's children, and that task is unfinished or can be
    * retried.
    */
-  #isNeededByOwner({ submitted, own: { links } }: Task): boolean {
+  #isNeededByOwner({ id, submitted, own: { links } }: Task): boolean {
+    const isOwnerDeleted = id !== this.#deletedRootId && this.#isBeingDeleted(id);
+    if (isOwnerDeleted) return false;
+
     const { state } = this.#context;
     const owner =
       links?.owner && (state.tasks.get(links.owner) ?? findRemains(this.#context, links.owner));
     if (!owner || owner.status.state === 'succeeded') return false;
     return owner.status.history !== null && submitted.revision >= owner.status.history.since;
+  }
+
+  /** Only the workflows around the deleted root stay. Their ids begin its id, as in `FLOW:MEMBER`. */
+  #isBeingDeleted(workflowId: TaskId): boolean {
+    return this.#deletedRootId !== null && !this.#deletedRootId.startsWith(`${workflowId}:`);
   }
 
   #findNeededParent(task: Task): NeededWorkflow | null {
@@ -272,7 +357,8 @@ export class Needs {
     if (task?.options.kind !== 'workflow') return null;
 
     const parent = this.#findNeededParent(task);
-    const mayStillRun = slot?.isDeleted !== true && !isComplete(task);
+    const isDeleted = slot !== null && (slot.isDeleted || this.#isBeingDeleted(id));
+    const mayStillRun = !isDeleted && !isComplete(task);
     const isNeeded =
       mayStillRun || state.graph.targets.has(id) || this.#isNeededByOwner(task) || parent !== null;
     const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;

@@ -16,9 +16,9 @@ import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
 import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
 import type { Task } from '../../../model/task.js';
+import { hasRule } from '../../../model/versions.js';
 import { getEnding, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/steps/history.js';
-import { findTask } from '../../queries/views.js';
 import { findTaskOrRemains } from '../../queries/workflows/workflows.js';
 import { dequeue } from '../../state/queues/waiting-tasks.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
@@ -32,6 +32,7 @@ import {
 } from '../steps/abandoned-children.js';
 import { endChildren, endStepBackoff, isCancelled } from '../steps/waits.js';
 import { retryMembers, selectMembers } from '../workflows/retry.js';
+import { checkRollback } from '../workflows/rollbacks.js';
 import { recheckJoins } from '../workflows/unique-keys.js';
 import { requeue } from './create.js';
 import { reopen } from './reopen.js';
@@ -69,8 +70,14 @@ export function retryTask(context: ApplyContext, command: CommandOf<'retry'>): O
   const isBeingCancelled = unfinished?.status.cancelRequested && !hasUndoBegun(unfinished);
   if (unfinished && (isBeingCancelled || unfinished.status.closing))
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
-  if (fresh && findTask(state, id, context.lookup)?.options.kind === 'workflow')
+
+  const task = unfinished ?? findFinished(state.finished, id, context.lookup);
+  if (task === null) return { code: 'taskNotFound', taskId: id };
+  if (fresh && task.options.kind === 'workflow')
     return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
+  const rolledBack =
+    hasRule(state, 'retriesAfterRollback') && checkRollback(context, task, command);
+  if (rolledBack) return rolledBack;
 
   if (unfinished !== undefined) {
     // If the request is repeated, the task has already been retried, and may have new checkpoints.
@@ -87,18 +94,16 @@ export function retryTask(context: ApplyContext, command: CommandOf<'retry'>): O
     return { code: 'ok', revision: index };
   }
 
-  const finished = findFinished(state.finished, id, context.lookup);
-  if (finished === null) return { code: 'taskNotFound', taskId: id };
-  if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
+  if (isComplete(task)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
 
   // The leader has checked this too, but a parent may have given up on its child since then.
-  const toCheck = unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
+  const toCheck = unlessGivenUp && findWorkflowToCheck(task, fresh === true);
   if (toCheck && findAncestorThatGaveUp(context, toCheck) !== null)
     return rejected(id, describeGivenUp(id, null));
 
-  const rejection = reopenOnRequest(context, finished, { dependents, fresh, abortedSteps });
+  const rejection = reopenOnRequest(context, task, { dependents, fresh, abortedSteps });
   if (rejection !== null) return rejection;
-  retryMembers(context, id, selectMembers(finished), { dependents, abortedSteps });
+  retryMembers(context, id, selectMembers(task), { dependents, abortedSteps });
   return { code: 'ok', revision: index };
 }
 

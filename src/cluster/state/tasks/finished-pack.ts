@@ -61,6 +61,7 @@ export class FinishedPack {
   #length: number;
   /** Caches `hasPayloads`. It is null if the lines have changed since the last search. */
   #hasPayloads: boolean | null = null;
+  #hasReplacingKeys: boolean | null = null;
 
   constructor(header: FinishedHeader, bytes: Buffer, length: number) {
     this.header = header;
@@ -119,6 +120,14 @@ export class FinishedPack {
     if (!this.hasPayloads) return false;
     const start = this.#findLineStart(offset);
     return hasReference(this.#bytes.subarray(start, this.#findLineEnd(start)));
+  }
+
+  /** False only if the task has no unique key with `replace` or `coalesce`. */
+  mayReplaceOthers(offset: number): boolean {
+    this.#hasReplacingKeys ??= hasReplacingKey(this.lines);
+    if (!this.#hasReplacingKeys) return false;
+    const start = this.#findLineStart(offset);
+    return hasReplacingKey(this.#bytes.subarray(start, this.#findLineEnd(start)));
   }
 
   add(task: FullTask, queue: string, heldUntil: ClusterTime): void {
@@ -189,6 +198,7 @@ export class FinishedPack {
     this.#bytes = Buffer.concat(lines.flatMap((line) => [line, SEPARATOR]));
     this.#length = this.#bytes.length - 1;
     this.#hasPayloads = null;
+    this.#hasReplacingKeys = null;
   }
 
   encode(): Uint8Array {
@@ -203,6 +213,7 @@ export class FinishedPack {
     }
 
     this.#hasPayloads = null;
+    this.#hasReplacingKeys = null;
     this.#length += this.#bytes.write(line, this.#length);
   }
 
@@ -226,3 +237,6 @@ export class FinishedPack {
     return end < 0 ? this.#length : Math.min(end, this.#length);
   }
 }
+
+const hasReplacingKey = (lines: Buffer): boolean =>
+  lines.includes('"replace"') || lines.includes('"coalesce"');

@@ -133,6 +133,11 @@ export class Slot {
     return this.#pack.mayHavePayloads(this.#offset);
   }
 
+  /** False only if its task has no key with `replace` or `coalesce`. PERF: this does not decode it. */
+  get mayReplaceOthers(): boolean {
+    return this.#pack.mayReplaceOthers(this.#offset);
+  }
+
   /** The slot must hold a task, or be `deleted`. */
   getTask(): FullTask {
     return this.#pack.getTask(this.#offset);

@@ -5,12 +5,18 @@ import { pluralize } from '../../../model/text/counts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
+import { RollbackChoice } from '../../components/workflows/rollback-choice.js';
 import { useAction, useQuery } from '../../hooks.js';
 import type { Caller } from '../../rights.js';
 import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.js';
 import { SubmitButton } from './submit-dialog.js';
 
 const POLL_MS = 10_000;
+
+interface RetryChoices {
+  readonly abortedSteps?: AbortedStepsChoice;
+  readonly afterRollback?: true;
+}
 
 /** The manager refuses to retry the cancelled or skipped tasks of a workflow that has succeeded. */
 function useWorkflowAllowsRun(task: TaskView): boolean {
@@ -35,8 +41,13 @@ export function TaskButtons({
   /** How many tasks had ended because of this one, when it was retried. */
   const [dependents, setDependents] = useState(0);
 
-  const retry = async (abortedSteps?: AbortedStepsChoice): Promise<void> => {
-    const response = await callApi('retryTask', { params: { id }, query: { abortedSteps } });
+  /** A retry can be refused twice, so the first choice is sent again with the second. */
+  const [choices, setChoices] = useState<RetryChoices>({});
+
+  const retry = async (choice?: RetryChoices): Promise<void> => {
+    const query = choice === undefined ? {} : { ...choices, ...choice };
+    setChoices(query);
+    const response = await callApi('retryTask', { params: { id }, query });
     setDependents(response.dependents?.length ?? 0);
   };
   const retryDependents = async (): Promise<void> => {
@@ -83,12 +94,16 @@ export function TaskButtons({
         )}
       </div>
       <ErrorMessage error={act.error} />
+      <RollbackChoice
+        error={act.error}
+        retry={() => act.run(() => retry({ afterRollback: true }))}
+      />
       {needsChoice && (
         <p class="task-notice">
-          <button type="button" onClick={() => act.run(() => retry('repeat'))}>
+          <button type="button" onClick={() => act.run(() => retry({ abortedSteps: 'repeat' }))}>
             Repeat aborted steps
           </button>{' '}
-          <button type="button" onClick={() => act.run(() => retry('keep'))}>
+          <button type="button" onClick={() => act.run(() => retry({ abortedSteps: 'keep' }))}>
             Keep their values
           </button>
         </p>

@@ -22,6 +22,7 @@ import { failureHandlers } from './failures/failures.js';
 import { forward } from './forward.js';
 import { LateWrites } from './late-writes.js';
 import { managerHandlers } from './managers.js';
+import { deletedLogHandlers } from './nodes/deleted-logs.js';
 import { nodeHandlers } from './nodes/nodes.js';
 import { workerHandlers } from './nodes/workers.js';
 import type { HandlersOptions } from './options.js';
@@ -34,6 +35,7 @@ import { execHandlers } from './services/exec.js';
 import { secretHandlers } from './services/secrets.js';
 import { serviceHandlers } from './services/services.js';
 import { taskStreamHandlers } from './steps/stream.js';
+import { deleteHandlers } from './tasks/delete.js';
 import { logHandlers } from './tasks/logs.js';
 import { purgeHandlers } from './tasks/purge.js';
 import { taskHandlers } from './tasks/tasks.js';
@@ -71,6 +73,8 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...queueHandlers(options),
     ...groupHandlers(options),
     ...purgeHandlers(options),
+    ...deleteHandlers(options),
+    ...deletedLogHandlers(options),
     ...prometheusHandlers(options),
     ...tokenHandlers(options),
     ...loginHandlers(options),

@@ -1,6 +1,6 @@
 import { MIXED_WORK } from '../../../cluster/state/nodes/failure-rates.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
-import type { NodeId } from '../../../model/ids.js';
+import type { NodeId, TaskId } from '../../../model/ids.js';
 import type { FailureRate } from '../../../model/node.js';
 import { summarizeError } from '../../../model/tasks/error-text.js';
 import type { ClusterTime } from '../../../model/time.js';
@@ -14,7 +14,8 @@ type AttemptFailed = Extract<ClusterEvent, { type: 'attemptFailed' }>;
 
 export interface NodeFailure extends Pick<AttemptFailed, 'taskId' | 'queue' | 'outcome'> {
   readonly at: ClusterTime;
-  readonly error: string | null;
+  /** Null if there was none, or if a user has deleted the task. */
+  error: string | null;
 }
 
 interface History {
@@ -30,7 +31,7 @@ interface History {
  */
 export class NodeFailures {
   readonly #byNode = new Map<NodeId, History>();
-  readonly #rateErrors = new WeakMap<FailureRate, string>();
+  readonly #rateErrors = new WeakMap<FailureRate, NodeFailure>();
 
   add(
     { nodeId, taskId, queue, work, outcome, reason }: AttemptFailed,
@@ -52,14 +53,15 @@ export class NodeFailures {
 
     // Copied, because a slice would keep the whole stack trace in memory.
     const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
-    last.unshift({ taskId, queue, outcome, error, at: nowMs });
+    const failure = { taskId, queue, outcome, error, at: nowMs };
+    last.unshift(failure);
     if (last.length > MAX_KEPT_FAILURES) last.pop();
 
     if (error === null) return;
     // The state has a failure rate for each kind of *work* on the node, such as a handler. The rate
     // for MIXED_WORK pools the kinds that have too few failures to be judged alone.
     for (const rate of node.failureRates) {
-      if (rate.work === work || rate.work === MIXED_WORK) this.#rateErrors.set(rate, error);
+      if (rate.work === work || rate.work === MIXED_WORK) this.#rateErrors.set(rate, failure);
     }
   }
 
@@ -82,7 +84,18 @@ export class NodeFailures {
    * The last error of the kind of work that `rate` measures, even if other work has failed since.
    */
   lastError(rate: FailureRate): string | null {
-    return this.#rateErrors.get(rate) ?? null;
+    return this.#rateErrors.get(rate)?.error ?? null;
+  }
+
+  /** Call this when a user deletes tasks, because an error may quote a task's input. */
+  forgetErrors(taskIds: ReadonlySet<TaskId>, { nodes }: Pick<ClusterState, 'nodes'>): void {
+    for (const [nodeId, { last }] of this.#byNode) {
+      const rates = nodes.get(nodeId)?.failureRates ?? [];
+      const ofRates = rates.flatMap((rate) => this.#rateErrors.get(rate) ?? []);
+      for (const failure of [...last, ...ofRates]) {
+        if (taskIds.has(failure.taskId)) failure.error = null;
+      }
+    }
   }
 
   remove(nodeId: NodeId): void {

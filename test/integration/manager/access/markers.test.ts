@@ -200,6 +200,9 @@ const CASES: Partial<Record<RouteName, readonly Request[]>> = {
       (item) => ({ body: { session, items: ATTEMPTS.map((each) => ({ ...each, ...item })) } }),
     ),
   ),
+  findDeletedLogs: forEachNode(() =>
+    withBodies({ logs: ATTEMPTS.map((each) => ({ ...each, isRetained: false })) }),
+  ),
   renewLeases: forEachNode(() => withBodies({ attempts: ATTEMPTS })),
   takeVolumeStep: forEachNode(() =>
     withBodies(...ATTEMPT_FIELDS.map((each) => ({ ...each, step: { type: 'beginRestore' } }))),

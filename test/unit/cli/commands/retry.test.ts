@@ -1,5 +1,5 @@
 /** `quorate retry --dry-run` asks the leader which of the matching tasks a retry would leave out. */
-import { RETRY } from '../../../../src/cli/commands/retry.js';
+import { command, RETRY } from '../../../../src/cli/commands/retry.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import t from '../../../support/exact-tap.js';
 
@@ -12,4 +12,19 @@ async function previewRefused(code: QuorateError['code']) {
 t.test('a dry run goes on without a prediction if its token may only read', async (t) => {
   t.equal(await previewRefused('permissionDenied'), null);
   await t.rejects(previewRefused('noLeader'), { code: 'noLeader' }, 'other errors end the command');
+});
+
+t.test('--after-rollback reaches a single retry, a bulk retry and its dry run', async (t) => {
+  const seen: unknown[] = [];
+  const record = async (_: unknown, { afterRollback }: { afterRollback: boolean }) =>
+    seen.push(afterRollback);
+  const client = { retry: record, retryTasks: record } as never;
+  const retry = command();
+  retry.parseOptions(['--after-rollback']);
+  const flags = retry.opts() as never;
+
+  await RETRY.act(client, 'order', flags);
+  await RETRY.actOnAll?.(client, { state: 'failed' }, flags, () => {});
+  await RETRY.preview?.(client, { state: 'failed' }, flags);
+  t.same(seen, [true, true, true]);
 });

@@ -120,6 +120,10 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
         params: { ...NODE },
         body: { task: attempt().taskId, epoch: attempt().epoch, step: { type: 'beginBackup' } },
       },
+      findDeletedLogs: {
+        params: { ...NODE },
+        body: { logs: [{ ...attempt(), isRetained: false }] },
+      },
       renewLeases: { params: { ...NODE }, body: { attempts: [attempt()] } },
       reportNode: { params: { ...NODE }, body: { session, items } },
       leaveNode: { params: { ...NODE }, body: { session } },

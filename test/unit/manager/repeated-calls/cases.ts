@@ -431,6 +431,7 @@ const NODE_CASES: Record<string, Case> = {
       return request('reportNode', 'w1', body)(cluster);
     },
   },
+  findDeletedLogs: { prepare: [worker], send: request('findDeletedLogs', 'w1', { logs: [] }) },
   renewLeases: { prepare: [worker], send: request('renewLeases', 'w1', { attempts: [] }) },
   // A worker that is stopping ignores this error.
   leaveNode: {

@@ -74,12 +74,13 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
       ),
 
     retryTasks: async ({ body }, { caller = null }) => {
-      const { dependents, fresh, abortedSteps } = body;
+      const { dependents, fresh, abortedSteps, afterRollback } = body;
 
       const planner = planRetry({
         ...(dependents && { dependents }),
         ...(fresh && { fresh }),
         ...(abortedSteps && { abortedSteps }),
+        ...(afterRollback && { afterRollback }),
       });
       return advance('retryTasks', body, caller, planner);
     },

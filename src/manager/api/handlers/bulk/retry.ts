@@ -15,7 +15,12 @@ import {
   type WorkflowToCheck,
 } from '../../../../cluster/commands/steps/abandoned-children.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
-import { checkTaskItself, rejected } from '../../../../cluster/commands/tasks/retry-checks.js';
+import {
+  checkTaskItself,
+  onlyUndoes,
+  rejected,
+} from '../../../../cluster/commands/tasks/retry-checks.js';
+import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { ANY_TASK, matches } from '../../../../cluster/queries/tasks/list.js';
 import type { Reader } from '../../../../cluster/queries/workflows/workflows.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/table.js';
@@ -30,6 +35,7 @@ import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { withCaller } from '../propose.js';
 import { describeRejection } from '../rejections.js';
 import type { Planner, Refusal, Target } from './change.js';
+import { OutdatedTasks } from './outdated.js';
 import type { Search, Selection } from './selection.js';
 
 const STATES = ['failed', 'cancelled'] as const;
@@ -38,7 +44,7 @@ const MAX_TASKS = 500_000;
 /** Checking the ancestors of a workflow reads several records. */
 const WORKFLOWS_PER_PAGE = 20;
 
-type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh' | 'abortedSteps'>;
+type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh' | 'abortedSteps' | 'afterRollback'>;
 
 /** What is kept of a selected task. */
 interface Found {
@@ -63,8 +69,9 @@ export const planRetry = (requested: Options): Planner =>
     const { replica, start } = selection;
     const found = new Map<TaskId, Found>();
     const causes = new Set<TaskId>();
-    // PERF: the check of a member's rights indexes its workflow once for each reader.
-    const rightsReader = { state: replica.state, lookup: replica.finished };
+    const outdated = new OutdatedTasks(replica);
+    // PERF: the checks of a member's rights and of rollbacks read its workflow once for each reader.
+    const workflowReader = { state: replica.state, lookup: replica.finished };
 
     const add = (task: Task, options: Options): void => {
       const { id, queuedSeq, submitted } = task;
@@ -86,25 +93,31 @@ export const planRetry = (requested: Options): Planner =>
         bytes: taskBytes(task),
         orderedGroup,
         workflow: findWorkflowToCheck(task, options.fresh === true),
-        ownRefusal: findOwnRefusal(selection, rightsReader, task, options),
+        ownRefusal: findOwnRefusal(selection, workflowReader, task, options),
         options,
       });
+      // An undoing repeats no work, and is owed whatever a newer task has done.
+      if (!onlyUndoes(task, options)) outdated.add(task);
       if (options.dependents) causes.add(getCause(task) ?? id);
       onFound(task);
     };
 
     yield* selection.visitMatches(STATES, (task) => add(task, requested));
-    if (requested.dependents)
-      yield* visitDependents(selection, causes, isResumed, (task) => add(task, {}));
+    if (requested.dependents) {
+      const options = requested.afterRollback ? { afterRollback: requested.afterRollback } : {};
+      yield* visitDependents(selection, causes, isResumed, (task) => add(task, options));
+    }
+    yield* outdated.search();
 
     const sorted = [...found.values()].sort(
       (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
     );
     const checkAncestors = createAncestorCheck(selection, found);
-    const leftOut = yield* findLeftOut(sorted, checkAncestors);
+    const check: Check = (task) => outdated.check(task.id) ?? checkAncestors(task);
+    const leftOut = yield* findLeftOut(sorted, check);
     const remaining = sorted.filter(({ id }) => !leftOut.has(id));
 
-    const targets = listTargets(selection, remaining, checkAncestors);
+    const targets = listTargets(selection, remaining, check);
     // After a repeated search, every task that is no longer found counts as retried.
     return { targets, leftOut, maxChangedBefore: Number.POSITIVE_INFINITY };
   };
@@ -117,7 +130,7 @@ const createReader = ({ replica }: Selection) => ({
 
 function findOwnRefusal(
   selection: Selection,
-  rightsReader: Reader,
+  workflowReader: Reader,
   task: Task,
   options: Options,
 ): Refusal | null {
@@ -126,9 +139,10 @@ function findOwnRefusal(
 
   // The rights come first, because the other refusals may quote the steps of another team's child.
   const rejection =
-    checkPermission(rightsReader, withCaller(command, caller)) ??
+    checkPermission(workflowReader, withCaller(command, caller)) ??
     checkTaskItself(createReader(selection), task, options) ??
-    checkForcedCancel(task);
+    checkForcedCancel(task) ??
+    checkRollback(workflowReader, task, withCaller(command, caller));
   return rejection && describeRejection(rejection, { replica, command, caller });
 }
 
@@ -143,12 +157,9 @@ function checkForcedCancel({ id, status }: Task) {
 }
 
 /** Returns why a task must be left out, or null. */
-type AncestorCheck = (task: Found) => Refusal | null;
+type Check = (task: Found) => Refusal | null;
 
-function createAncestorCheck(
-  selection: Selection,
-  found: ReadonlyMap<TaskId, Found>,
-): AncestorCheck {
+function createAncestorCheck(selection: Selection, found: ReadonlyMap<TaskId, Found>): Check {
   const getRetry = (id: TaskId) => {
     const task = found.get(id);
     if (task?.options.fresh) return 'fresh';
@@ -178,14 +189,11 @@ function createAncestorCheck(
   };
 }
 
-async function* findLeftOut(
-  sorted: readonly Found[],
-  checkAncestors: AncestorCheck,
-): Search<Map<TaskId, Refusal>> {
+async function* findLeftOut(sorted: readonly Found[], check: Check): Search<Map<TaskId, Refusal>> {
   const leftOut = new Map<TaskId, Refusal>();
   let workflows = 0;
   for (const [index, task] of sorted.entries()) {
-    const refusal = task.ownRefusal ?? checkAncestors(task);
+    const refusal = task.ownRefusal ?? check(task);
     if (refusal !== null) leftOut.set(task.id, refusal);
 
     const isLastSibling =
@@ -198,7 +206,7 @@ async function* findLeftOut(
 function* listTargets(
   selection: Selection,
   sorted: readonly Found[],
-  checkAncestors: AncestorCheck,
+  check: Check,
 ): Generator<Target, void> {
   // If a task of an ordered group is rejected because the queue or the state is full, the later
   // tasks of that group are rejected too, so that they do not overtake it.
@@ -214,8 +222,8 @@ function* listTargets(
         const current = selection.find(id);
         if (current !== null && current.queuedSeq !== queuedSeq) return 'changed';
 
-        // A parent may have given up on the task since the search.
-        const refusal = checkAncestors(task);
+        // Since the search, a parent may have given up on the task, or a newer task may have come.
+        const refusal = check(task);
         if (refusal !== null) return new QuorateError(refusal.code, refusal.message);
 
         const unlessGivenUp = workflow !== null;

@@ -11,11 +11,12 @@ import {
   type PurgeSlice,
   selectPurge,
 } from '../../../../cluster/queries/tasks/retention.js';
-import { findTask } from '../../../../cluster/queries/views.js';
+import type { Slot } from '../../../../cluster/state/tasks/finished.js';
 import type { SlotGroup } from '../../../../cluster/state/tasks/pack-header.js';
 import { EVERYTHING, inScope, scopeOf } from '../../../../model/access/scope.js';
-import { taskId } from '../../../../model/ids.js';
+import type { TaskId } from '../../../../model/ids.js';
 import { getSelectedKind, matchesKind } from '../../../../model/tasks/kind.js';
+import { hasRule } from '../../../../model/versions.js';
 import type { Replica } from '../../../replica/replica.js';
 import { requireQueueInScope } from '../../../shared/roles.js';
 import { requireDuration } from '../../../tasks/options.js';
@@ -23,7 +24,6 @@ import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../propose.js';
 import { requireLeadership } from '../read-consistency.js';
-import { deleteMembers } from '../workflows/cascades.js';
 
 /** The time limit of one call. If tasks remain, the caller repeats the call. */
 const MAX_CALL_MS = 1000;
@@ -72,8 +72,13 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         (body.queue === undefined || queue === body.queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
 
+      const selectedIds = new Set<TaskId>();
+      const addId = ({ id }: Slot): boolean => {
+        selectedIds.add(id);
+        return true;
+      };
       const selectTasks = (from: number) =>
-        selectPurge(replica.state, replica.finished, from, isDue);
+        selectPurge(replica.state, replica.finished, from, isDue, addId);
       const passes = [selectTasks];
       // A deleted task has no queue to check a scope against, so a scoped caller purges no
       // payloads.
@@ -91,25 +96,21 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
 
           // Each call deletes at least one slice, because the next call begins at the start again.
           if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
-          await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
+          requireLeadership(replica).nodeFailures.forgetErrors(selectedIds, replica.state);
+          selectedIds.clear();
+
+          const byUser = hasRule(replica.state, 'recordedRemovals') && ({ byUser: true } as const);
+          await proposeOrThrow(
+            replica,
+            { type: 'purge', upTo, seqs, retryWindowMs, ...byUser },
+            caller,
+          );
           hasProposed = true;
           if (select === selectTasks) purged += slots;
         }
       }
 
       return { purged, more: false };
-    },
-
-    deleteTask: async ({ params: { id } }, { caller }) => {
-      // Read the task before it is gone, because a workflow's task lists the members to delete.
-      const task = findTask(replica.state, taskId(id), replica.finished);
-      const outcome = await proposeOrThrow(
-        replica,
-        { type: 'deleteTask', taskId: taskId(id), retryWindowMs },
-        caller,
-      );
-      if (task !== null) await deleteMembers(replica, task, retryWindowMs, caller);
-      return { revision: outcome.revision };
     },
   });
 }

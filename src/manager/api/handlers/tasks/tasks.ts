@@ -1,10 +1,11 @@
 /** The routes that submit, read and change tasks. bulk/ changes many tasks by a filter. */
 
+import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { listUnusedSignals } from '../../../../cluster/queries/steps/history.js';
 import { checkpointViews } from '../../../../cluster/queries/steps/views.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import { canSee, inScope, scopeOf } from '../../../../model/access/scope.js';
-import type { Command } from '../../../../model/command.js';
+import type { Command, CommandOf } from '../../../../model/command.js';
 import { getCorrectedMs, toOptionTime } from '../../../../model/dates.js';
 import { taskId as toTaskId } from '../../../../model/ids.js';
 import { TIME_ADVICE } from '../../../../model/options/types.js';
@@ -21,6 +22,7 @@ import { explain } from '../../../../scheduler/explain/explain.js';
 import type { Replica } from '../../../replica/replica.js';
 import { tooManyCalls } from '../../../shared/errors.js';
 import { weighPackReads } from '../../../shared/pack-reads.js';
+import type { Caller } from '../../../shared/roles.js';
 import { measureValue } from '../../../shared/value-size.js';
 import { toDate } from '../../../summaries/services.js';
 import { TaskIds } from '../../../tasks/ids.js';
@@ -28,7 +30,13 @@ import { requireDuration, timeMs } from '../../../tasks/options.js';
 import { type CallContext, implement } from '../../api.js';
 import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeForRevision, proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
+import {
+  proposeForRevision,
+  proposeOne,
+  proposeOrThrow,
+  requireSuccess,
+  withCaller,
+} from '../propose.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.js';
 import { findRecordedCall, identifyCall } from '../repeated-calls.js';
 import { listOrRetryDependents } from '../workflows/cascades.js';
@@ -184,6 +192,19 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
   });
 }
 
+/** Makes the check that `apply` leaves out until an upgrade is finished. */
+function requireNoRollback(
+  replica: Replica,
+  task: Task,
+  command: CommandOf<'retry'>,
+  caller: Caller | null,
+): void {
+  const { state, finished: lookup } = replica;
+  if (hasRule(state, 'retriesAfterRollback')) return;
+  const rejection = checkRollback({ state, lookup }, task, withCaller(command, caller));
+  if (rejection !== null) requireSuccess(rejection, { replica, command, caller });
+}
+
 function changeHandlers({ replica }: HandlersOptions) {
   /** The calls that are still busy with the dependents of a retried task, by their keys. */
   const cascades = new Map<string, Promise<string[]>>();
@@ -227,14 +248,17 @@ function changeHandlers({ replica }: HandlersOptions) {
       const cause = getCause(task) ?? task.id;
 
       const retriesDependents = query.dependents === 'retry';
-      const command: Command = {
+      const rollbackChoice = query.afterRollback === true && ({ afterRollback: true } as const);
+      const command: CommandOf<'retry'> = {
         type: 'retry',
         taskId: task.id,
         ...(retriesDependents && { dependents: true }),
         ...(query.checkpoints === 'drop' && { fresh: true }),
         ...(abortedSteps && { abortedSteps }),
+        ...rollbackChoice,
         ...(call && { call: { ...call, cause } }),
       };
+      if (!findRecordedCall(replica, call)) requireNoRollback(replica, task, command, caller);
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       const hadSucceeded = outcome.code === 'taskFinished';
       if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
@@ -247,6 +271,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         taskId: task.id,
         cause: recorded?.cause ?? cause,
         lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
+        ...rollbackChoice,
       };
       const dependents = await joinOrBegin(call, () =>
         listOrRetryDependents(replica, retry, retriesDependents, caller),

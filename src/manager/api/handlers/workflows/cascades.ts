@@ -1,20 +1,16 @@
 /**
- * Extends a retry to the tasks that had ended because of the retried task, and a deletion to the
- * members of the deleted workflow. The state has no index of these finished tasks, so they are
- * searched for and changed one batch at a time.
+ * Extends a retry to the tasks that had ended because of the retried task. The state has no index
+ * of these finished tasks, so they are searched for and retried one batch at a time.
  */
 
 import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.js';
-import { MAX_PURGED_TASKS } from '../../../../cluster/queries/tasks/retention.js';
-import { listMembers } from '../../../../cluster/queries/workflows/workflows.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import { canSee, scopeOf } from '../../../../model/access/scope.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/task.js';
-import { workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
-import { proposeOrThrow, withCaller } from '../propose.js';
+import { withCaller } from '../propose.js';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const RETRIES_PER_BATCH = 250;
@@ -28,6 +24,7 @@ interface Retry {
   readonly cause: TaskId;
   /** Tasks that have finished later are left out, so that a task is not retried twice. */
   readonly lastFinishedSeq: number;
+  readonly afterRollback?: true;
 }
 
 /**
@@ -37,7 +34,7 @@ interface Retry {
  */
 export async function listOrRetryDependents(
   replica: Replica,
-  { taskId, cause, lastFinishedSeq }: Retry,
+  { taskId, cause, lastFinishedSeq, ...choices }: Retry,
   shouldRetry: boolean,
   caller: Caller | null,
 ): Promise<string[]> {
@@ -70,7 +67,7 @@ export async function listOrRetryDependents(
     while (tasks.length > 0) {
       const batch = tasks.splice(0, RETRIES_PER_BATCH);
       const outcomes = await replica.propose(
-        batch.map((task) => withCaller({ type: 'retry', taskId: task.id }, caller)),
+        batch.map((task) => withCaller({ type: 'retry', taskId: task.id, ...choices }, caller)),
         batch.reduce((bytes, task) => bytes + taskBytes(task), 0),
       );
       for (const [index, { id }] of batch.entries()) {
@@ -86,31 +83,4 @@ function getRetryingWorkflow({ state: { graph } }: Replica, id: TaskId): TaskId 
   let node = graph.nodes.get(id);
   while (node?.parent?.node != null) node = node.parent.node;
   return node?.workflow?.record.retry == null ? undefined : node.id;
-}
-
-/** Deletes the members of a workflow that has just been deleted. */
-export async function deleteMembers(
-  replica: Replica,
-  owner: Task,
-  retryWindowMs: number,
-  caller: Caller | null,
-): Promise<void> {
-  const workflow = workflowOf(owner);
-  if (!workflow) return;
-
-  for (let from = 0; from < workflowSize(workflow); from += MAX_PURGED_TASKS) {
-    const members: Task[] = [];
-    const reader = { state: replica.state, lookup: replica.finished };
-    for (const { index, task } of listMembers(reader, owner, from)) {
-      if (index >= from + MAX_PURGED_TASKS) break;
-      const isFinished = task !== null && task.status.finishedSeq > 0;
-      if (isFinished) members.push(task);
-    }
-
-    const seqs = members.map((task) => task.status.finishedSeq).sort((a, b) => a - b);
-    // With `upTo: 0`, only the tasks in `seqs` are purged.
-    await proposeOrThrow(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
-    // A member may be an array, which has members of its own.
-    for (const member of members) await deleteMembers(replica, member, retryWindowMs, caller);
-  }
 }

@@ -171,7 +171,13 @@ class Product {
     if (action.type === 'cancel')
       return { type: 'cancel', taskId: id, reason: '', ...(action.force && { force: true }) };
     if (action.type === 'retry')
-      return { type: 'retry', taskId: id, ...(action.dependents && { dependents: true }) };
+      // The model says what a retry runs again, and rollbacks.test.ts says when it needs a choice.
+      return {
+        type: 'retry',
+        taskId: id,
+        afterRollback: true,
+        ...(action.dependents && { dependents: true }),
+      };
 
     const { outcome } = action;
     const result = {

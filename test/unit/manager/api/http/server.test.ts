@@ -95,6 +95,7 @@ t.test(
         },
         reportNode: { session: 1, items: [] },
         renewLeases: { attempts: [] },
+        findDeletedLogs: { logs: [] },
         leaveNode: { session: 1 },
         joinCluster: {
           clusterId: 'c',

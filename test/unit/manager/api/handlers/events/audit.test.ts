@@ -23,6 +23,7 @@ type Machine =
   | 'registerNode'
   | 'reportNode'
   | 'renewLeases'
+  | 'findDeletedLogs'
   | 'takeVolumeStep'
   | 'leaveNode'
   | 'joinCluster'

@@ -1,0 +1,133 @@
+/*
+ * Suppose that a workflow charges a card, fails to ship, and then runs its member `refund`. A retry
+ * would ship the order without charging again. The dependencies do not tell what a member undoes,
+ * so every member with `ranAndFailed` or `always` counts as a *rollback*. Once a rollback has run
+ * after a failure, and another member has succeeded, a retry needs the choice `afterRollback`.
+ *
+ * A member that only reacts to failures, such as a refund that has failed itself, needs no choice.
+ *
+ * Rules: docs/reference/workflow-rules.md.
+ */
+
+import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { TaskId } from '../../../model/ids.js';
+import type { Condition, Task } from '../../../model/task.js';
+import {
+  AFTER_ROLLBACK_FLAG,
+  conditionOf,
+  getEnding,
+  getTally,
+  isComplete,
+  workflowOf,
+} from '../../../model/workflow.js';
+import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.js';
+import { listDependencyIds, onlyUndoes, rejected } from '../tasks/retry-checks.js';
+
+interface Rollback {
+  readonly id: TaskId;
+  /** The members whose retry only completes the reaction to the failure. */
+  readonly reactions: ReadonlySet<TaskId>;
+}
+
+/** Refuses a retry that would continue a workflow after its rollback, or returns null. */
+export function checkRollback(
+  reader: Reader,
+  task: Task,
+  command: CommandOf<'retry'>,
+): Extract<Outcome, { code: 'retryRejected' | 'deadlineExceeded' }> | null {
+  if (command.afterRollback || !runsWorkAgain(task, command)) return null;
+
+  // An element of an array is retried through its array.
+  const parent = findParent(reader, task);
+  const member = parent?.own.links?.parent === undefined ? task : parent;
+  const workflow = findParent(reader, member) ?? task;
+  const rollback = findCachedRollback(reader, workflow);
+  const retriesAllFailures = command.dependents && workflowOf(workflow)?.failFast;
+  if (rollback === null || (rollback.reactions.has(member.id) && !retriesAllFailures)) return null;
+
+  // A limited token may not be allowed to see the other members.
+  const name = command.scope === undefined ? rollback.id : 'a rollback or cleanup';
+  return rejected(
+    task.id,
+    `${name} has run after the failure, and may have undone the work of members that a retry does not repeat. Submit the workflow again, or retry with ${AFTER_ROLLBACK_FLAG} (afterRollback in the SDK) if that work still exists`,
+  );
+}
+
+function runsWorkAgain(task: Task, command: CommandOf<'retry'>): boolean {
+  if (task.status.finishedAt === null) return task.options.kind === 'workflow';
+  return !isComplete(task) && !onlyUndoes(task, command);
+}
+
+function findParent(reader: Reader, { own, submitted }: Task): Task | null {
+  const parent = own.links?.parent && findTaskOrRemains(reader, own.links.parent);
+  // A workflow that is younger than its member has only reused the id.
+  return parent && parent.submitted.revision <= submitted.revision ? parent : null;
+}
+
+/** PERF: a bulk retry asks for each of up to 20,000 members. A reader lasts for one batch. */
+const knownRollbacks = new WeakMap<Reader, Map<TaskId, Rollback | null>>();
+
+function findCachedRollback(reader: Reader, workflow: Task): Rollback | null {
+  // Without this flag, no member can run after a failure.
+  if (!workflowOf(workflow)?.rerunsSuccesses) return null;
+
+  const known = knownRollbacks.get(reader) ?? new Map<TaskId, Rollback | null>();
+  knownRollbacks.set(reader, known);
+  if (!known.has(workflow.id)) known.set(workflow.id, findRollback(reader, workflow));
+  return known.get(workflow.id) ?? null;
+}
+
+function findRollback(reader: Reader, workflow: Task): Rollback | null {
+  const members = [...listMembers(reader, workflow, 0)].flatMap(({ task }) => task ?? []);
+  const rollbacks = members.filter(
+    (task) => hasCondition(task, ['ranAndFailed', 'always']) && hasBegun(reader, task),
+  );
+  const reactions = findReactions(members, rollbacks);
+
+  const firstFailureSeq = members
+    .filter((task) => hasFailed(task) && !reactions.has(task.id))
+    .reduce((first, { status }) => Math.min(first, status.finishedSeq), Infinity);
+  if (firstFailureSeq === Infinity) return null;
+
+  const successes = members.filter(hasSuccess);
+  const rollback = rollbacks.find(({ id, status }) => {
+    const isAfterFailure = status.finishedAt === null || status.finishedSeq > firstFailureSeq;
+    return isAfterFailure && successes.some((other) => other.id !== id);
+  });
+  return rollback === undefined ? null : { id: rollback.id, reactions };
+}
+
+/** A fallback also reacts to a failure, but it is ordinary work if a rollback has followed it. */
+function findReactions(members: readonly Task[], rollbacks: readonly Task[]): Set<TaskId> {
+  const followed = new Set(rollbacks.flatMap(listDependencyIds));
+  // Members come after their dependencies, so one pass finds the indirect dependencies too.
+  for (const member of members.toReversed()) {
+    if (followed.has(member.id)) for (const id of listDependencyIds(member)) followed.add(id);
+  }
+
+  const reacts = (task: Task): boolean => hasCondition(task, ['failed', 'ranAndFailed', 'always']);
+  return new Set(
+    members.filter((task) => reacts(task) && !followed.has(task.id)).map(({ id }) => id),
+  );
+}
+
+const hasCondition = ({ own }: Task, conditions: readonly Condition[]): boolean =>
+  own.links?.dependsOn.some((dependency) => conditions.includes(conditionOf(dependency))) === true;
+
+/** An unfinished array stays pending while its elements run. */
+function hasBegun({ state: { graph } }: Reader, task: Task): boolean {
+  const array = graph.workflows.get(task.id);
+  if (array === undefined) return getEnding(task).hasRun;
+  return array.record.ran > 0 || [...array.members].some(({ isActive }) => isActive);
+}
+
+const hasFailed = (task: Task): boolean =>
+  ['failed', 'cancelled'].includes(getEnding(task).outcome);
+
+/** An array that has failed can have elements that have succeeded. */
+function hasSuccess(task: Task): boolean {
+  if (task.status.finishedAt === null) return false;
+  return task.options.kind === 'workflow'
+    ? getTally(task).succeeded > 0
+    : task.status.state === 'succeeded';
+}

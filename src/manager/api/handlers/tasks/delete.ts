@@ -1,0 +1,94 @@
+/** Deletes one finished task at a user's request, together with its descendants. */
+
+import { checkRun } from '../../../../cluster/commands/access/permissions.js';
+import { checkPermission } from '../../../../cluster/commands/table.js';
+import { MAX_PURGED_TASKS } from '../../../../cluster/queries/tasks/retention.js';
+import { canSee, scopeOf } from '../../../../model/access/scope.js';
+import type { Command } from '../../../../model/command.js';
+import type { Task } from '../../../../model/task.js';
+import { hasRule } from '../../../../model/versions.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../../shared/roles.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow, requireSuccess, withCaller } from '../propose.js';
+import { requireLeadership, requireTask } from '../read-consistency.js';
+import { type Descendant, DescendantSearch } from './descendants.js';
+
+export function deleteHandlers({ replica, config }: HandlersOptions) {
+  const { retryWindowMs } = config.limits;
+
+  return implement({
+    deleteTask: async ({ params: { id } }, { caller = null }) => {
+      await replica.read();
+      const task = requireTask(replica, id, caller);
+      const command: Command = { type: 'deleteTask', taskId: task.id, retryWindowMs };
+      const generations = await findDeletable(replica, task, command, caller);
+
+      const { nodeFailures } = requireLeadership(replica);
+      const ids = new Set([task, ...generations.flat()].map((each) => each.id));
+      nodeFailures.forgetErrors(ids, replica.state);
+
+      const purge = async (tasks: readonly Descendant[], options: object): Promise<void> => {
+        const sorted = tasks.map(({ finishedSeq }) => finishedSeq).sort((a, b) => a - b);
+        for (let from = 0; from < sorted.length; from += MAX_PURGED_TASKS) {
+          const seqs = sorted.slice(from, from + MAX_PURGED_TASKS);
+          // With `upTo: 0`, only the tasks in `seqs` are purged.
+          await proposeOrThrow(
+            replica,
+            { type: 'purge', upTo: 0, seqs, retryWindowMs, ...options },
+            caller,
+          );
+        }
+      };
+
+      if (hasRule(replica.state, 'deletedDescendants')) {
+        // Each task goes before its parent, so that a repeated call finds whatever is left.
+        for (const tasks of generations.toReversed()) await purge(tasks, { rootId: task.id });
+        return { revision: (await proposeOrThrow(replica, command, caller)).revision };
+      }
+
+      // A plain purge keeps the data of a task for as long as the task's parent exists.
+      const { revision } = await proposeOrThrow(replica, command, caller);
+      for (const tasks of generations) await purge(tasks, {});
+      return { revision };
+    },
+  });
+}
+
+/** Returns the descendants that go with the task. Throws unless all of them can be deleted. */
+async function findDeletable(
+  replica: Replica,
+  root: Task,
+  command: Command,
+  caller: Caller | null,
+): Promise<Descendant[][]> {
+  const limited = withCaller(command, caller);
+  const denial = checkPermission({ state: replica.state, lookup: replica.finished }, limited);
+  if (denial !== null) requireSuccess(denial, { replica, command, caller });
+  if (root.status.finishedAt === null) {
+    const { id: taskId, status } = root;
+    requireSuccess(
+      { code: 'taskNotFinished', taskId, state: status.state },
+      { replica, command, caller },
+    );
+  }
+
+  const check = (task: Task): void => {
+    const isAllowed =
+      canSee(scopeOf(caller), task) &&
+      checkRun(replica.state, limited, task, 'task', task.id) === null;
+    if (!isAllowed)
+      throw new QuorateError(
+        'permissionDenied',
+        `deleting task ${root.id} also deletes its descendants, and token ${caller?.name} does not have the role or the queues for all of them: ask an admin to delete the task`,
+      );
+    if (task.status.finishedAt === null)
+      throw new QuorateError(
+        'taskNotFinished',
+        `deleting task ${root.id} also deletes its descendant ${task.id}, which has not finished: wait for that task, or cancel it first`,
+      );
+  };
+  return new DescendantSearch(replica, root, check).run();
+}

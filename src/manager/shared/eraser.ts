@@ -1,0 +1,92 @@
+/*
+ * Removes the tasks that users have deleted from this manager's files, within a day. The state has
+ * the revision of the latest deletion, and the database records which revision it has erased. So a
+ * manager needs no leader for this, and catches up after a restart or a snapshot. An erasure takes
+ * these steps:
+ *
+ * 1. Write the state, which no longer has the tasks, and note its position in the log.
+ * 2. Wait some minutes, so that a follower that lags does not need a snapshot.
+ * 3. Compact the log up to that position, because the log has the inputs and results too.
+ * 4. Rewrite the database (storage/erase.ts).
+ *
+ * The reasons are in docs/decisions/disks.md#erasing-deleted-tasks.
+ */
+
+import type { SnapshotMeta } from '../../../raft/entry.js';
+import type { Erasable, Erasure } from '../../../storage/erase.js';
+import { StorageError } from '../../../storage/storage.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type Clock, pause } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+
+const CHECK_INTERVAL_MS = 60_000;
+const FOLLOWER_GRACE_MS = 300_000;
+/** An erasure rewrites the whole database, so one erasure covers the deletions of many hours. */
+const MIN_INTERVAL_MS = 18 * 3_600_000;
+const RETRY_MS = 3_600_000;
+
+export interface EraserOptions {
+  readonly replica: {
+    readonly state: ClusterState;
+    readonly isReplacing: boolean;
+    readonly isStopping: boolean;
+    flushToPosition(): Promise<SnapshotMeta>;
+    requestCompaction(position: SnapshotMeta): boolean;
+  };
+  readonly storage: Erasable;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** A disk that fills up during a compaction would end the process. */
+  hasSpace(): boolean;
+  onDamage(error: Error): void;
+}
+
+/** Runs until `signal` aborts. Never rejects. */
+export async function runEraser(options: EraserOptions, signal: AbortSignal): Promise<void> {
+  const { replica, storage, clock, logger } = options;
+  let last = await storage.readLast();
+
+  while (!signal.aborted) {
+    await pause(clock, CHECK_INTERVAL_MS, signal);
+    if (signal.aborted || !isDue(options, last)) continue;
+
+    try {
+      last = await erase(options, signal);
+      logger.log('info', 'deleted tasks have been erased from the files of this manager');
+    } catch (cause) {
+      const error = cause as Error;
+      if (signal.aborted || replica.isStopping) return;
+      if (error instanceof StorageError && error.code === 'storageDamaged')
+        return options.onDamage(error);
+
+      logger.log('warn', `deleted tasks cannot be erased from the files yet: ${error.message}`);
+      await pause(clock, RETRY_MS, signal);
+    }
+  }
+}
+
+function isDue({ replica, clock }: EraserOptions, last: Erasure | null): boolean {
+  const { removals, histories } = replica.state;
+  // A restore can lower the revision, and the clock can be set back.
+  const hasNews = removals.deletedRevision !== (last?.revision ?? 0);
+  const isTooSoon = last !== null && Math.abs(clock.wallMs() - last.at) < MIN_INTERVAL_MS;
+  // The records of a long history are deleted over several batches.
+  const isDeleting = histories.dropped.first !== undefined;
+  return hasNews && !isTooSoon && !isDeleting && !replica.isReplacing;
+}
+
+async function erase(options: EraserOptions, signal: AbortSignal): Promise<Erasure> {
+  const { replica, storage, clock } = options;
+  const erasure = { revision: replica.state.removals.deletedRevision, at: clock.wallMs() };
+  const position = await replica.flushToPosition();
+
+  await pause(clock, FOLLOWER_GRACE_MS, signal);
+  while (!signal.aborted && !replica.requestCompaction(position))
+    await pause(clock, CHECK_INTERVAL_MS, signal);
+  signal.throwIfAborted();
+
+  if (!options.hasSpace()) throw new Error('the disk has too little free space');
+  await storage.erase(erasure);
+  signal.throwIfAborted();
+  return erasure;
+}

@@ -1,0 +1,46 @@
+/** Three managers in virtual time, and a node whose reports the test writes by hand. */
+
+import { findTask } from '../../../src/cluster/queries/views.js';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
+import { nodeId, session, taskId } from '../../../src/model/ids.js';
+import { must } from '../../../src/model/util/invariant.js';
+import type { JsonRoute } from '../../../src/protocol/routes.js';
+import { item } from '../cluster/replicas.js';
+import type { Entry } from '../cluster/story.js';
+import { VirtualCluster, type VirtualClusterOptions } from './virtual-cluster.js';
+
+export const run = { type: 'handler', name: 'work' } as const;
+
+/** Without the controller, the cluster stays at the version of the previous release. */
+export const DURING_UPGRADE = { disabledControllers: ['version'] } as const;
+
+export async function openStory(options: VirtualClusterOptions = {}) {
+  const sim = await VirtualCluster.open({ managers: 3, ...options });
+  const node = await sim.wait(sim.register(sim.leader, 'n'));
+
+  const call = <Name extends JsonRoute>(
+    name: Name,
+    input: object,
+    context?: Partial<CallContext>,
+  ) => sim.wait(sim.call(sim.leader, name, input, context)) as ReturnType<ApiHandlers[Name]>;
+  const find = (id: string) =>
+    findTask(sim.leader.replica.state, taskId(id), sim.leader.replica.finished);
+  const getStatus = (id: string) => must(find(id), `${id} exists`).status;
+
+  async function report(id: string, state: 'running' | 'succeeded' | 'failed', fields = {}) {
+    await sim.until(() => ['assigned', 'running'].includes(getStatus(id).state), `${id} starts`);
+    const failure = { error: `secret error of ${id}`, nonRetryable: true };
+    const result = state === 'failed' ? failure : { value: `secret result of ${id}` };
+    const items = [{ ...item(id, getStatus(id).epoch, state, result), ...fields }];
+    const from = { nodeId: nodeId('n'), session: session(node.session) };
+    await sim.wait(sim.leader.replica.propose([{ type: 'report', ...from, items }], 0));
+  }
+  const append = (id: string, entry: Entry, seq = 1) =>
+    report(id, 'running', { write: { seq, entries: [entry], values: [] } });
+
+  async function failOver(): Promise<void> {
+    sim.crash(sim.leader);
+    await sim.until(() => sim.leading?.replica.leadership != null, 'a new leader');
+  }
+  return { sim, call, find, getStatus, report, append, failOver };
+}

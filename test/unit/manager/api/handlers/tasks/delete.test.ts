@@ -1,0 +1,141 @@
+/** A delete removes a task's descendants. Every input, result and error here contains "secret". */
+
+import { findRemains } from '../../../../../../src/cluster/state/tasks/finished.js';
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
+import { taskId } from '../../../../../../src/model/ids.js';
+import { children, job } from '../../../../../support/cluster/story.js';
+import t from '../../../../../support/exact-tap.js';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+
+const FAMILY = ['parent', 'kids', 'kids:0', 'grandkids', 'grandkids:0'];
+const secretRun = { ...run, input: 'secret input' };
+
+/** The parent and its child have failed, and the grandchild in the queue `other` has succeeded. */
+async function open(options = {}, { owesUndo = false } = {}) {
+  const story = await openStory(options);
+  const { sim, call, append, report, find } = story;
+
+  await call('submitTask', { body: { id: 'parent', run: secretRun } });
+  await append('parent', children('parent', 'kids', job(':0', { run: secretRun })));
+  await append(
+    'kids:0',
+    children('kids:0', 'grandkids', job(':0', { run: secretRun, queue: 'other' })),
+  );
+  await report('grandkids:0', 'succeeded');
+  if (owesUndo) {
+    await append('kids:0', { kind: 'undoable', name: 'charge' }, 2);
+    await call('cancelTask', { params: { id: 'kids:0' }, body: { force: true } });
+  } else await report('kids:0', 'failed');
+  await report('parent', 'failed');
+
+  const remove = (id = 'parent', context = {}) => call('deleteTask', { params: { id } }, context);
+  const listExisting = () => FAMILY.filter((id) => find(id) !== null);
+  /** The tasks of which the state still has an input, a result or an error. */
+  const listStored = (ids = FAMILY) => {
+    const reader = { state: sim.leader.replica.state, lookup: sim.leader.replica.finished };
+    return ids.filter((id) => JSON.stringify(findRemains(reader, taskId(id))).includes('secret'));
+  };
+  return { ...story, remove, listExisting, listStored };
+}
+
+for (const [when, options] of [
+  ['', {}],
+  [', also during an upgrade', DURING_UPGRADE],
+] as const)
+  t.test(`a delete removes children and grandchildren${when}`, async (t) => {
+    const { remove, listExisting, listStored } = await open(options);
+    t.ok(listStored().includes('grandkids:0'));
+    await remove();
+    t.same([listExisting(), listStored()], [[], []]);
+  });
+
+t.test('the children from before a fresh retry go too', async (t) => {
+  const { call, report, remove, listExisting, listStored } = await open();
+  await call('retryTask', { params: { id: 'parent' }, query: { checkpoints: 'drop' } });
+  await report('parent', 'succeeded');
+  await remove();
+  t.same([listExisting(), listStored()], [[], []]);
+});
+
+t.test('a purge keeps to its filter, and a delete finds the tasks behind the gap', async (t) => {
+  const { call, remove, listExisting, listStored } = await open();
+  await call('purgeTasks', { body: { olderThan: 0, kind: 'workflow' } });
+  t.same(listExisting(), ['parent', 'kids:0', 'grandkids:0']);
+  await remove();
+  t.same([listExisting(), listStored()], [[], []]);
+});
+
+t.test('a child that owes an undo stays, with its workflow and its own children', async (t) => {
+  const { call, getStatus, remove, listExisting } = await open({}, { owesUndo: true });
+  await remove();
+  t.same(listExisting(), FAMILY.slice(1));
+
+  await call('cancelTask', { params: { id: 'kids:0' }, body: {} });
+  t.equal(getStatus('kids:0').finishedAt, null, 'its undoing can still begin');
+});
+
+t.test('nothing is deleted if a descendant is unfinished, or beyond the token', async (t) => {
+  const { call, remove, listExisting } = await open();
+  const caller = { ...ANONYMOUS, name: 'team', role: 'submit', queues: ['work'] };
+  await t.rejects(remove('parent', { caller }), { code: 'permissionDenied' });
+
+  await call('retryTask', { params: { id: 'kids:0' } });
+  await t.rejects(remove(), { code: 'taskNotFinished', message: /descendant kids:0/ });
+  t.same(listExisting(), FAMILY);
+});
+
+t.test('a repeated call finishes a delete that a failover has interrupted', async (t) => {
+  const { sim, find, failOver, remove, listExisting, listStored } = await open();
+  sim.call(sim.leader, 'deleteTask', { params: { id: 'parent' } }).catch(() => {});
+  const propose = sim.leader.replica.propose.bind(sim.leader.replica);
+  sim.leader.replica.propose = (...input) =>
+    find('grandkids') === null ? new Promise(() => {}) : propose(...input);
+  await sim.until(() => find('grandkids') === null, 'the first descendants are gone');
+
+  await failOver();
+  t.same(listExisting(), ['parent', 'kids', 'kids:0']);
+  await remove();
+  t.same([listExisting(), listStored()], [[], []]);
+});
+
+t.test('the children of an earlier task with the same id stay', async (t) => {
+  const { sim, call, append, report, remove, listExisting } = await open({
+    limits: { retryWindowMs: 0 },
+  });
+  const command = { type: 'deleteTask', taskId: taskId('parent'), retryWindowMs: 0 } as const;
+  await sim.wait(sim.leader.replica.propose([command], 0));
+  await call('submitTask', { body: { id: 'parent', run } });
+  await append('parent', { kind: 'note', name: '', payload: 'null' });
+  await report('parent', 'succeeded');
+
+  await remove();
+  t.same(listExisting(), FAMILY.slice(1));
+});
+
+t.test('the members of a workflow keep only the results that a dependent needs', async (t) => {
+  const { call, report, remove, listStored } = await open();
+  for (const id of ['needed', 'unneeded']) {
+    await call('submitWorkflow', { body: { id, tasks: [{ id: 'a', run: secretRun }] } });
+    await report(`${id}:a`, 'succeeded');
+  }
+  await call('submitTask', { body: { run, dependsOn: ['needed'], delay: '1h' } });
+
+  for (const id of ['needed', 'unneeded']) await remove(id);
+  t.same(listStored(['needed:a', 'unneeded:a']), ['needed:a']);
+});
+
+t.test('a node shows the error of a task until a user removes the task', async (t) => {
+  const { call, report, remove } = await open();
+  const listErrors = async () => {
+    const { lastFailures = [] } = await call('getNode', { params: { id: 'n' } });
+    return lastFailures.flatMap(({ error }) => error ?? []);
+  };
+  await call('submitTask', { body: { id: 'stranger', run } });
+  await report('stranger', 'failed');
+  t.equal((await listErrors()).length, 3);
+
+  await remove();
+  t.same(await listErrors(), ['secret error of stranger']);
+  await call('purgeTasks', { body: { olderThan: 0 } });
+  t.same(await listErrors(), []);
+});

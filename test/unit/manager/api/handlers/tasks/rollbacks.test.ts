@@ -1,0 +1,107 @@
+/** A retry must not ship an order that the workflow's rollback has refunded. */
+
+import { taskId } from '../../../../../../src/model/ids.js';
+import t from '../../../../../support/exact-tap.js';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+
+const REFUSED = { code: 'retryRejected', message: /order:refund has run .* --after-rollback/ };
+
+/** The charge has succeeded, and the shipping has failed. */
+async function open(on = 'ranAndFailed', options = {}, ship = {}) {
+  const story = await openStory(options);
+  const tasks = [
+    { id: 'charge', run },
+    { id: 'ship', run, dependsOn: ['charge'], ...ship },
+    { id: 'refund', run, queue: 'refunds', dependsOn: [{ id: 'ship', on }] },
+  ];
+  await story.call('pause', { body: { queue: 'refunds' } });
+  await story.call('submitWorkflow', { body: { id: 'order', tasks } });
+  await story.report('order:charge', 'succeeded');
+  await story.report('array' in ship ? 'order:ship:0' : 'order:ship', 'failed');
+
+  const refund = async (state: 'running' | 'succeeded' | 'failed' = 'succeeded') => {
+    await story.call('resume', { body: { queue: 'refunds' } });
+    await story.report('order:refund', state);
+  };
+  const retry = (id: string, query = {}) => story.call('retryTask', { params: { id }, query });
+  return { ...story, refund, retry };
+}
+
+for (const [when, options] of [
+  ['', {}],
+  [', also during an upgrade', DURING_UPGRADE],
+] as const)
+  for (const on of ['ranAndFailed', 'always'])
+    t.test(`a retry after a member with ${on} needs afterRollback${when}`, async (t) => {
+      const { refund, retry, call, getStatus, failOver } = await open(on, options);
+      await refund();
+      await failOver();
+
+      await t.rejects(retry('order'), REFUSED);
+      await t.rejects(retry('order:ship'), REFUSED);
+      const body = { filter: { state: 'failed' } };
+      t.match(await call('retryTasks', { body }), {
+        changed: 0,
+        rejected: [{ id: 'order:ship', detail: REFUSED.message }],
+      });
+      t.equal(getStatus('order:ship').state, 'failed');
+
+      if (on === 'always') await retry('order', { afterRollback: true });
+      else await call('retryTasks', { body: { ...body, afterRollback: true } });
+      t.not(getStatus('order:ship').state, 'failed');
+    });
+
+for (const [version, options, code] of [
+  [10, DURING_UPGRADE, 'ok'],
+  [11, {}, 'retryRejected'],
+] as const)
+  t.test(`under cluster version ${version}, apply answers ${code}`, async (t) => {
+    const { sim, refund } = await open('ranAndFailed', options);
+    await refund();
+    const outcomes = sim.leader.replica.propose([{ type: 'retry', taskId: taskId('order') }], 0);
+    t.match(await sim.wait(outcomes), [{ code }]);
+  });
+
+t.test('an alarm needs no flag, and neither does a rollback that has not run', async (t) => {
+  const alarmed = await open('failed');
+  await alarmed.refund();
+  await t.resolves(alarmed.retry('order'));
+  await t.resolves((await open()).retry('order:ship'));
+});
+
+t.test('a rollback counts while it runs, and after it has failed', async (t) => {
+  const { refund, retry, report } = await open();
+  await refund('running');
+  await t.rejects(retry('order:ship'), REFUSED);
+  await t.rejects(retry('order'), REFUSED);
+
+  await report('order:refund', 'failed');
+  await t.rejects(retry('order'), REFUSED);
+  await t.resolves(retry('order:refund'), 'the refund itself may run again');
+});
+
+t.test('an allowed failure and an element of an array are refused too', async (t) => {
+  const allowed = await open('ranAndFailed', {}, { allowFailure: true });
+  await allowed.refund();
+  await t.rejects(allowed.retry('order'), REFUSED);
+
+  const array = await open('ranAndFailed', {}, { array: { from: 0, to: 0 } });
+  await array.refund();
+  await t.rejects(array.retry('order:ship:0'), REFUSED);
+});
+
+t.test('a cleanup needs no flag if it came first, or if nothing else has succeeded', async (t) => {
+  const { call, report } = await openStory();
+  const cleanup = { id: 'cleanup', run, dependsOn: [{ id: 'a', on: 'always' }] };
+  await call('submitWorkflow', {
+    body: { id: 'early', tasks: [{ id: 'a', run }, { id: 'b', run }, cleanup] },
+  });
+  for (const id of ['early:a', 'early:cleanup']) await report(id, 'succeeded');
+  await report('early:b', 'failed');
+  await t.resolves(call('retryTask', { params: { id: 'early' } }));
+
+  await call('submitWorkflow', { body: { id: 'alone', tasks: [{ id: 'a', run }, cleanup] } });
+  await report('alone:a', 'failed');
+  await report('alone:cleanup', 'succeeded');
+  await t.resolves(call('retryTask', { params: { id: 'alone' } }));
+});

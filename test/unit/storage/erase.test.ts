@@ -1,0 +1,105 @@
+/** An erasure on a real LevelDB. The values are random, so that compression leaves them readable. */
+
+import { randomBytes } from 'node:crypto';
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
+import { openLevelStorage } from '../../../storage/level-storage.js';
+import t, { type Test } from '../../support/exact-tap.js';
+import { flip } from '../../support/storage/bit-rot.js';
+import { batch, hard, meta, OPTIONS, put, run, text } from '../../support/storage/builders.js';
+import { compact, listPayloadTables } from '../../support/storage/payload-tables.js';
+
+const ERASURE = { revision: 7, at: 1000 };
+const randomText = (): string => randomBytes(1500).toString('base64');
+
+async function create(t: Test, payloads: number) {
+  const directory = mkdtempSync(join(tmpdir(), 'quorate-erase-'));
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+  const open = () => openLevelStorage({ ...OPTIONS, directory, deferrable: PAYLOAD_RANGE });
+
+  const keys = ['f/1', ...Array.from({ length: payloads }, (_, n) => `i/${1000 + n}`)];
+  const values = new Map(keys.map((key) => [key, randomText()]));
+  const storage = await open();
+  const state = Array.from(values, ([key, value]) => put(key, value));
+  await storage.write(
+    batch({ hardState: hard(1, 0, 1), entries: run(1, 1, 1), state, applied: meta(1, 1) }),
+  );
+
+  /** The keys whose first value is in one of the files. */
+  const listOnDisk = (...wanted: string[]): string[] => {
+    const folder = join(directory, 'db');
+    const files = readdirSync(folder).map((name) => readFileSync(join(folder, name)));
+    const isOnDisk = (value: string) =>
+      [100, 700, 1300].some((from) =>
+        files.some((file) => file.includes(value.slice(from, from + 16))),
+      );
+    return wanted.filter((key) => isOnDisk(values.get(key) as string));
+  };
+  return { directory, open, storage, values, listOnDisk };
+}
+
+const removal = batch({
+  state: [put('f/1', 'overwritten'), { key: 'i/1001', value: null }],
+  applied: meta(1, 1),
+});
+
+t.test('values go that were written and removed within one write buffer', async (t) => {
+  const { storage, listOnDisk } = await create(t, 3);
+  await storage.write(removal);
+  t.same(listOnDisk('f/1', 'i/1001'), ['f/1', 'i/1001']);
+
+  t.equal(await storage.eraser.readLast(), null);
+  await storage.eraser.erase(ERASURE);
+  t.same(listOnDisk('f/1', 'i/1001', 'i/1002'), ['i/1002']);
+  t.same(await storage.eraser.readLast(), ERASURE);
+  await storage.close();
+});
+
+t.test(
+  'values go that a snapshot has kept in the last level, or a link in an old table',
+  async (t) => {
+    const { directory, open, storage: first, values, listOnDisk } = await create(t, 2000);
+    await first.close();
+    await compact(directory);
+
+    const storage = await open();
+    const snapshot = await storage.openSnapshot();
+    await storage.write(removal);
+    const erased = storage.eraser.erase(ERASURE);
+    t.equal(text(snapshot.get('i/1001')), values.get('i/1001'));
+    await snapshot.close();
+    await erased;
+    t.same(listOnDisk('f/1', 'i/1001', 'i/1002'), ['i/1002']);
+    await storage.close();
+
+    const reopened = await open();
+    t.equal(reopened.recovered.damage, null);
+    t.equal(text(reopened.getState('i/2999')), values.get('i/2999'));
+    await reopened.close();
+  },
+);
+
+t.test('a table that was damaged after its check is not compacted', async (t) => {
+  const { directory, open, storage: first } = await create(t, 2000);
+  await first.close();
+  await compact(directory);
+  const storage = await open();
+  for await (const _ of storage.verifyDeferred() ?? []);
+
+  const tables = listPayloadTables(directory);
+  flip(tables[0] as string, 5000, 1);
+  await t.rejects(storage.eraser.erase(ERASURE), { code: 'storageDamaged' });
+  t.same([listPayloadTables(directory), await storage.eraser.readLast()], [tables, null]);
+  await storage.close();
+});
+
+t.test('an erasure that a stop has interrupted is not recorded', async (t) => {
+  const { storage } = await create(t, 3);
+  await storage.openSnapshot();
+  const erased = storage.eraser.erase(ERASURE).catch(() => {});
+  await storage.close();
+  await erased;
+  t.equal(await storage.eraser.readLast(), null);
+});

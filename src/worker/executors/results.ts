@@ -4,7 +4,7 @@
  */
 import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
-import { stringifyJson } from '../../model/util/json-numbers.js';
+import { parsePayload, RawJson, stringifyJson } from '../../model/util/json-numbers.js';
 import { toVariableText } from '../../model/workflow-parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -101,7 +101,9 @@ export async function writeResults(
   const variables = new ResultVariables();
   const read: ResultReader | undefined =
     readResults && ((cursor) => readResults(cursor).then(requireKept));
-  for await (const page of readPages(read, decodeToJson)) {
+  for await (const page of readPages(read, (encoded) =>
+    decodeToJson(encoded, { keepsText: true }),
+  )) {
     const lines = page.map((result) => `${stringifyJson(result)}\n`);
     await promisify(appendFile)(descriptor, lines.join(''));
 
@@ -122,9 +124,10 @@ export async function writeResults(
  * The prefix keeps a result from setting PATH, LD_PRELOAD or any other variable with a meaning.
  */
 function toVariables(
-  { id, state, value }: ResultsPage['results'][number],
+  { id, state, value: given }: ResultsPage['results'][number],
   workflowId: string | undefined,
 ): [name: string, text: string][] {
+  const value = given instanceof RawJson ? parsePayload(given.text) : given;
   const isMember = workflowId !== undefined && id.startsWith(`${workflowId}:`);
   const member = isMember ? id.slice(workflowId.length + 1) : id;
   // A name with a colon is an element of an array, or a member of another workflow.

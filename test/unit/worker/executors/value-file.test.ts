@@ -1,5 +1,5 @@
 /** The value that a program writes to a file, and the variables that later tasks get from values. */
-import { closeSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../../src/model/task.js';
 import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
@@ -102,6 +102,20 @@ t.test('the values of members that succeeded become variables with a prefix', as
   });
   closeSync(descriptor);
   t.match(output.result().output, /^quorate: QUORATE_RESULT_MY_BUILD_NUL is too large, has a NUL/);
+});
+
+t.test("a program's results file keeps the order of keys and the floats", async (t) => {
+  const payload = '{"42":1.0,"7":0.5}';
+  const results = [{ id: 'scores', state: 'succeeded', value: null, payload }];
+  const readResults = async () => ({ results, cursor: null }) as never;
+  const file = join(folder(t), 'results');
+  const descriptor = openSync(file, 'w');
+  t.teardown(() => closeSync(descriptor));
+
+  const hooks = { readResults, output: new AttemptOutput() };
+  const variables = await writeResults({} as Assignment, hooks, descriptor);
+  t.equal(readFileSync(file, 'utf8'), `{"id":"scores","state":"succeeded","value":${payload}}\n`);
+  t.equal(variables['QUORATE_RESULT_SCORES_7'], '0.5');
 });
 
 t.test('a program does not start if the result of a dependency was purged', async (t) => {

@@ -559,8 +559,8 @@ const worker: readonly Mutant[] = [
     'large-number-rounded',
     'a number that a double cannot hold is rounded when it is written',
     'src/model/util/json-numbers.ts',
-    'if (rawTextsWritten === before) return text;',
-    'if (rawTextsWritten >= before) return text;',
+    'rawTextsWritten === before) return text;',
+    'rawTextsWritten >= before) return text;',
     unit('numbers in inputs and results keep their value'),
   ),
   mutant(

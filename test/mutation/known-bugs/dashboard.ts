@@ -14,7 +14,7 @@ export const DASHBOARD: readonly Mutant[] = [
     'paused-in-backlog',
     'the overview counts the tasks of paused queues as backlog',
     'src/manager/summaries/queues.ts',
-    'isPaused(paused, name) ? queue.due.size : queue.due.paused',
+    'isQueuePaused(state, name) ? queue.due.size : queue.due.paused',
     '0',
     unit('the overview splits the pending tasks'),
   ),

@@ -168,17 +168,21 @@ function describeGroups(
   parts: readonly BacklogPart[],
   nowMs: ClusterTime,
 ): Bottleneck {
-  const groups = new Set(parts.flatMap(({ group }) => group ?? []));
+  const groups = parts.flatMap(({ group }) => group ?? []);
   for (const group of heldGroups) {
-    if (groups.size >= MAX_SAMPLED_GROUPS) break;
-    if (group.pausedAt === null) groups.add(group);
+    if (groups.length >= MAX_SAMPLED_GROUPS) break;
+    if (group.pausedAt === null) groups.push(group);
   }
 
-  const sample = [...groups].map((group) => ({
+  // PERF: usually all groups have the same limits, and there is nothing to compare.
+  const hasOwnLimits = Object.keys(settings.groupLimits).length > 0;
+  const mayDiffer = hasOwnLimits || groups.some(({ heldUntil }) => heldUntil !== 0);
+  const sample = Array.from(new Set(mayDiffer ? groups : groups.slice(0, 1)), (group) => ({
     group,
     tasks: group.due,
     code: toCode(group, nowMs),
   }));
+
   const [largest, ...others] = findLargest(sample, ({ code }) => code);
   const code = largest?.code ?? (settings.ordered ? 'ordered' : 'perGroup');
   if (code === 'ordered') return { code, detail: 'order: one task at a time in each group' };

@@ -94,8 +94,11 @@ t.test('weights divide the starts, also between urgent tasks', async (t) => {
 
 t.test('a queue saves up nothing while it is idle or has no workers', async (t) => {
   const load = new Load(50, { ses: { rateLimit: perSecond(10) }, a: SHARER, b: SHARER, c: SHARER });
-  load.submit('a', 300).submit('c', 100, { run: { type: 'handler', name: 'rare' } });
-  t.same(load.run(10_000), { a: 100 });
+  load
+    .submit('a', 300)
+    .submit('b', 1)
+    .submit('c', 100, { run: { type: 'handler', name: 'rare' } });
+  t.same(load.run(10_000), { a: 99, b: 1 });
 
   load.submit('b', 100);
   load.apply(register('m', { capabilities: { programs: false, handlers: ['rare'] } }));
@@ -141,8 +144,13 @@ t.test('sharers continue when the limiter is resumed or raised, or a rival leave
 
 t.test('a large task gets its node although other queues keep closing the rate', async (t) => {
   const load = new Load(4, { ses: { rateLimit: perSecond(5) }, small: SHARER, large: SHARER });
-  load.durations['small'] = 500;
-  load.submit('small', 200).run(1000);
+  // The small tasks use the rate on another node, while unrelated tasks want each slot of `n`.
+  load.apply(register('m', { capabilities: { programs: false, handlers: ['rare'] } }));
+  load.submit('small', 200, { run: { type: 'handler', name: 'rare' } });
+  load.durations['other'] = 500;
+  load.run(1000, (step) => void (step % 2 === 0 && load.submit('other', 1)));
+  load.submit('other', 100);
+
   t.equal(load.submit('large', 1, { resources: { slots: 4 } }).run(2000)['large'], 1);
 });
 

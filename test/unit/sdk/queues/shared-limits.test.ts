@@ -106,3 +106,14 @@ t.test('the retries of steps count towards the shared rate', async (t) => {
   const gaps = tries.slice(1).map((at, index) => at - (tries[index] as number));
   t.ok(Math.min(...gaps) >= 4900, `${gaps}`);
 });
+
+t.test('a spent shared quota holds back the retries of steps', async (t) => {
+  // A worker only paces its starts, so the managers alone enforce a quota.
+  const { cluster, submit, tries } = await open(t, { rateLimit: { max: 2, per: '1h' } });
+  await submit('receipts', 'flaky');
+  await cluster.advance('30m');
+  t.equal(tries.length, 2);
+
+  await cluster.advance('1h');
+  t.equal(tries.length, 3);
+});

@@ -64,6 +64,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   const reported = await run(
     '--device',
     'gpu=1',
+    '--as-log',
     '--secret',
     'TOKEN',
     '--',

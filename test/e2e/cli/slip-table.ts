@@ -324,7 +324,7 @@ export const VARIABLES: readonly Slip<Record<string, string>>[] = [
 export const REQUESTS: readonly Slip<readonly [path: string, body?: string]>[] = [
   [['/v1/queues/mail'], /is missing: send the settings, or {}/],
   [['/v1/queues/mail', ''], /is missing: send the settings, or {}/],
-  [['/v1/queues/mail', 'null'], /is missing: send the settings, or {}/],
+  [['/v1/queues/mail', 'null'], /is null: send an object/],
   [['/v1/queues/mail/update', '{"retention":{"failed":30}}'], UNIT],
   [['/v1/tasks/purge', '{"olderThan":30}'], UNIT],
   [['/v1/nodes/w1/drain?deadline=300'], UNIT],

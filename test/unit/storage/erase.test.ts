@@ -5,11 +5,12 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
+import { END_KEY, HEAD_KEY, stateKey } from '../../../storage/keys.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { flip } from '../../support/storage/bit-rot.js';
 import { batch, hard, meta, OPTIONS, put, run, text } from '../../support/storage/builders.js';
-import { compact, listPayloadTables } from '../../support/storage/payload-tables.js';
+import { compact, listPayloadTables, withLevel } from '../../support/storage/payload-tables.js';
 
 const ERASURE = { revision: 7, at: 1000 };
 const randomText = (): string => randomBytes(1500).toString('base64');
@@ -57,29 +58,44 @@ t.test('values go that were written and removed within one write buffer', async 
   await storage.close();
 });
 
-t.test(
-  'values go that a snapshot has kept in the last level, or a link in an old table',
-  async (t) => {
-    const { directory, open, storage: first, values, listOnDisk } = await create(t, 2000);
-    await first.close();
-    await compact(directory);
+t.test('values go that an open snapshot or the link of an unverified table has kept', async (t) => {
+  const { directory, open, storage: first, values, listOnDisk } = await create(t, 2000);
+  await first.close();
+  await compact(directory);
 
-    const storage = await open();
-    const snapshot = await storage.openSnapshot();
-    await storage.write(removal);
-    const erased = storage.eraser.erase(ERASURE);
-    t.equal(text(snapshot.get('i/1001')), values.get('i/1001'));
+  const storage = await open();
+  const snapshot = await storage.openSnapshot();
+  await storage.write(removal);
+  const erased = storage.eraser.erase(ERASURE);
+  t.equal(text(snapshot.get('i/1001')), values.get('i/1001'));
+  await snapshot.close();
+  await erased;
+  t.same(listOnDisk('f/1', 'i/1001', 'i/1002'), ['i/1002']);
+  await storage.close();
+
+  const reopened = await open();
+  t.equal(reopened.recovered.damage, null);
+  t.equal(text(reopened.getState('i/2999')), values.get('i/2999'));
+  await reopened.close();
+});
+
+t.test('a value goes that shares a table of the last level with its deletion', async (t) => {
+  const { directory, open, storage: first, listOnDisk } = await create(t, 2000);
+  await first.close();
+  await compact(directory);
+  await withLevel(directory, async (database) => {
+    const snapshot = database.snapshot();
+    await database.del(stateKey(1, 'i/2500'));
+    await database.compactRange(HEAD_KEY, END_KEY);
     await snapshot.close();
-    await erased;
-    t.same(listOnDisk('f/1', 'i/1001', 'i/1002'), ['i/1002']);
-    await storage.close();
+  });
+  t.same(listOnDisk('i/2500'), ['i/2500']);
 
-    const reopened = await open();
-    t.equal(reopened.recovered.damage, null);
-    t.equal(text(reopened.getState('i/2999')), values.get('i/2999'));
-    await reopened.close();
-  },
-);
+  const storage = await open();
+  await storage.eraser.erase(ERASURE);
+  t.same(listOnDisk('i/2500', 'i/2501'), ['i/2501']);
+  await storage.close();
+});
 
 t.test('a table that was damaged after its check is not compacted', async (t) => {
   const { directory, open, storage: first } = await create(t, 2000);

@@ -144,14 +144,21 @@ class Context(_Stoppable):
         self._call(self._encode_checkpoint(name, value))
 
     def results(self) -> list[DependencyResult]:
-        """The results of the task's dependencies, in the order of `dependsOn`."""
-        return list(self.stream_results())
+        """The results of the task's dependencies, in the order of `dependsOn`.
+
+        Raises a QuorateError with the code resultsTooLarge if they exceed 32 MiB.
+        """
+        return list(self._read_results(collect=True))
 
     def stream_results(self) -> Iterator[DependencyResult]:
-        """Like `results`, with one page in memory at a time."""
+        """Like `results`, with one page in memory at a time, and so without a limit."""
+        return self._read_results(collect=False)
+
+    def _read_results(self, collect: bool) -> Iterator[DependencyResult]:
         cursor = None
         while True:
-            page = self._call(self._attempt.encode("getResults", "the cursor", cursor=cursor))
+            request = self._attempt.encode("getResults", "the cursor", cursor=cursor, collect=collect)
+            page = self._call(request)
             for result in page["results"]:
                 yield DependencyResult(
                     result["id"],

@@ -130,6 +130,8 @@ export const RULES = {
   deletedDescendants: 11,
   /** `removals` in the meta record, the `byUser` of a purge, and the status `isErased`. */
   recordedRemovals: 11,
+  /** A rule of a task: a run collects at most 32 MiB of results, and that failure undoes nothing. */
+  boundedResults: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -195,11 +195,19 @@ export interface HandlerContext {
    * Fetches the results of the task's dependencies, in the order of `dependsOn`. If a dependency is
    * a workflow or array, you get the results of its tasks. The call waits while the cluster has no
    * leader, and rejects if the attempt is stopped. It rejects with the code `resultPurged` if a
-   * result had been purged before this task was submitted.
+   * result had been purged before this task was submitted. If the results that the handler collects
+   * exceed 32 MiB, the task fails with `resultsTooLarge`.
    */
   readonly results: <Value = unknown>() => Promise<DependencyResult<Value>[]>;
-  /** Like `results`, but for use with `for await`. Only one page is in memory at a time. */
-  readonly streamResults: <Value = unknown>() => AsyncIterable<DependencyResult<Value>>;
+  /**
+   * Like `results`, but for use with `for await`. Only one page is in memory at a time, so the size
+   * has no limit. With the name of a `runChildren` that has returned, you get the results of those
+   * children. A child that has not succeeded has the state `failed`, and `getFailedChildren` has its
+   * error.
+   */
+  readonly streamResults: <Value = unknown>(
+    name?: string,
+  ) => AsyncIterable<DependencyResult<Value>>;
   /**
    * Runs `body` as a durable step and stores its value. Later attempts get the stored value without
    * running `body` again.
@@ -232,13 +240,15 @@ export interface HandlerContext {
   /**
    * Starts child tasks, waits until all of them have ended, and returns their values in order.
    * Throws an error with the code `childFailed` if a child was cancelled, or if a child failed that
-   * does not have `allowFailure`.
+   * does not have `allowFailure`. If the results that the handler collects exceed 32 MiB, the task
+   * fails with `resultsTooLarge`. With `results: false`, the call returns nothing and its `undo` gets
+   * no values, but you can read the results with `streamResults(name)`.
    */
-  readonly runChildren: <Value = unknown>(
+  readonly runChildren: <Value = unknown, HasResults extends boolean = true>(
     name: string,
     children: readonly ChildTask[],
-    options?: ChildrenOptions<Value>,
-  ) => Promise<Value[]>;
+    options?: ChildrenOptions<Value> & { readonly results?: HasResults },
+  ) => Promise<HasResults extends false ? undefined : Value[]>;
   /**
    * Returns the children that did not succeed, with their errors. This includes children with
    * `allowFailure`. Call it once, after `runChildren` with this name has returned or thrown. The

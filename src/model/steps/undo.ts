@@ -49,12 +49,17 @@ export function isRepairable(result: Pick<AttemptResult, 'errors'> | null): bool
 /** The error of a result that cannot be stored. The name tells it from an application's own error. */
 export const INVALID_RESULT = { name: 'InvalidResultError', code: 'invalidValue' } as const;
 
+/** The `code` of the error of a handler that would collect too many results of other tasks. */
+export const RESULTS_TOO_LARGE = 'resultsTooLarge';
+
 /** Like `isRepairable`. A handler whose result is invalid has done its work, which must stay. */
 export function awaitsRepair(
   header: HistoryHeader,
   result: Pick<AttemptResult, 'errors'> | null,
 ): boolean {
   const error = result?.errors[0];
+  if (error?.code === RESULTS_TOO_LARGE) return hasTaskRule(header, 'boundedResults');
+
   const isInvalidResult = error?.name === INVALID_RESULT.name && error.code === INVALID_RESULT.code;
   return isRepairable(result) || (isInvalidResult && hasTaskRule(header, 'exactValues'));
 }

@@ -43,6 +43,12 @@ def unconfirmed(input, context):
     os.write(4, b"".join(context._attempt.encode("emit", "", value=chunk) for chunk in chunks))
 
 @handler
+def megabyte(input, context): return "x" * 1_000_000
+
+@handler
+def add_up(method, context): return sum(len(each.value) for each in getattr(context, method)())
+
+@handler
 def endless(input, context):
     while True: context.emit("x" * 50_000)
 
@@ -96,6 +102,17 @@ for (const concurrency of [1, 4])
     await t.test('a new attempt withdraws the chunks of a crashed process', async (t) => {
       for (const chunks of [['é\n', { a: [1] }, null], []])
         t.same(await run('speak', chunks), { chunks, outcome: null, failures: 1 });
+    });
+
+    await t.test('results() has a limit, and stream_results() has none', async (t) => {
+      await client.submit('megabyte', null, { id: 'most', array: { from: 1, to: 33 } });
+      await client.submit('megabyte', null, { id: 'last' });
+      const addUp = async (method: string, ...dependsOn: string[]) =>
+        (await run('add_up', method, { dependsOn })).outcome;
+
+      t.equal(await addUp('results', 'most'), 33_000_000);
+      t.equal(await addUp('results', 'most', 'last'), 'resultsTooLarge');
+      t.equal(await addUp('stream_results', 'most', 'last'), 34_000_000);
     });
 
     await t.test('a reader gets a chunk while the handler runs', async (t) => {

@@ -217,7 +217,6 @@ export function createHandlerExecutor(options: {
 }
 
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
-const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
 
 interface OfAttempt {
   [ATTEMPT]: HandlerAttempt;
@@ -461,8 +460,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       workflowMember: this.#assignment.member ?? null,
       parameters: this.#assignment.parameters ?? EMPTY_MAP,
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
-      results: read === undefined ? noResults : () => collectResults(read, this.#decode),
-      streamResults: read === undefined ? streamNoResults : () => streamResults(read, this.#decode),
+      results:
+        read === undefined ? noResults : () => this.#getSteps().collectDependencies(read) as never,
+      streamResults: (name) =>
+        name === undefined
+          ? streamResults(read, this.#decode)
+          : (this.#getSteps().streamChildren(name) as never),
       step: (name, body, options) => this.#step(name, body, options as never) as never,
       sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
       waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,

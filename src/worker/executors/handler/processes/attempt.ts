@@ -12,10 +12,12 @@ import {
   type ExecutionOutcome,
   type Executor,
   type ExecutorHooks,
+  type ResultReader,
   type RunningAttempt,
   withOutput,
 } from '../../executor.js';
 import { AttemptOutput } from '../../output.js';
+import { ResultBudget } from '../../result-budget.js';
 import { requireKept } from '../../results.js';
 import { getProcessDecoder } from '../../value-rule.js';
 import { createHandlerExecutor } from '../handler.js';
@@ -67,6 +69,8 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   /** The error of a message that had no reply. It has failed the attempt. */
   #failure: Error | null = null;
   #awaitsReply = false;
+  /** Reads the pages of the results that the process is collecting. */
+  #collect: ResultReader | null = null;
   #resolveLeftover: (() => void) | null = null;
 
   constructor(
@@ -126,7 +130,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
 
   onMessage(message: Message): void {
     const context = this.#context as ProcessContext;
-    const { type, name, cursor, stream, text, confirm } = message;
+    const { type, name, cursor, stream, text, confirm, collect } = message;
     switch (type) {
       case 'log':
         if (typeof text !== 'string') throw protocolError('a "log" without a "text"');
@@ -148,7 +152,9 @@ class ProcessAttempt implements RunningAttempt, CallMember {
         return;
       }
       case 'getResults':
-        this.#serve(() => this.#readResults(typeof cursor === 'string' ? cursor : null));
+        this.#serve(() =>
+          this.#readResults(typeof cursor === 'string' ? cursor : null, collect === true),
+        );
         return;
       default:
         throw protocolError('a message with an unknown "type"');
@@ -203,8 +209,15 @@ class ProcessAttempt implements RunningAttempt, CallMember {
     });
   }
 
-  async #readResults(cursor: string | null): Promise<Message> {
-    const page = (await this.#hooks.readResults?.(cursor)) ?? { results: [], cursor: null };
+  async #readResults(cursor: string | null, isCollected: boolean): Promise<Message> {
+    const { readResults } = this.#hooks;
+    if (readResults === undefined) return { results: [], cursor: null };
+
+    if (isCollected && cursor === null)
+      this.#collect = new ResultBudget(this.assignment).limit(null, readResults);
+    const read = (isCollected && this.#collect) || readResults;
+    const page = await read(cursor);
+
     // This throws if a result has been purged, and otherwise decodes the page in place.
     decodeToValues(requireKept(page), getProcessDecoder(this.assignment));
     const results = page.results.map(({ value, ...rest }) => ({ ...rest, ...packValue(value) }));

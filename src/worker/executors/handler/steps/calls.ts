@@ -90,6 +90,8 @@ export interface Call {
   readonly reject: (error: unknown) => void;
   /** The option `undo` of a step or of children (undos.ts). */
   readonly undo?: ((value: never, context: UndoContext) => unknown) | undefined;
+  /** The children have the option `results: false`. */
+  omitsResults?: boolean;
   /** Null unless the call is a step. */
   step: {
     readonly body: (context: StepContext) => unknown;

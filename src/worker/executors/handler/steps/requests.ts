@@ -39,6 +39,12 @@ export function checkName(name: string, mask: SecretMask, { allowsLongNames }: A
   checkSecrets('a name', name, mask);
 }
 
+/** Returns undefined if the option is not set. */
+export function checkBoolean(option: string, value: unknown): boolean | undefined {
+  if (value == null || typeof value === 'boolean') return value ?? undefined;
+  throw new TypeError(`${option} must be a boolean`);
+}
+
 /** The name of a step that the worker runs on behalf of the step or children with this name. */
 export function toDerivedName(prefix: string, name: string): string {
   const fits = prefix.length + name.length <= MAX_SHORT_NAME_CHARS;

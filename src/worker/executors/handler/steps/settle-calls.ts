@@ -10,7 +10,6 @@
 import type { HistoryEntry } from '../../../../model/steps/history.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import { codedError, StoppedError } from '../../errors.js';
-import { collectResults } from '../../results.js';
 import { hasExactValues } from '../../value-rule.js';
 import { type Call, type StepsHost, toWaitError } from './calls.js';
 import { AddedSteps } from './cancel-after-deploy.js';
@@ -18,6 +17,7 @@ import type { SharedRun } from './phase.js';
 import type { Replay } from './replay.js';
 import { Turns } from './replay-order.js';
 import { restoreParts } from './restored-values.js';
+import type { RunResults } from './run-results.js';
 import type { Bodies } from './step-bodies.js';
 import { restoreError, restoreExactError, type StoredError } from './stored-errors.js';
 import type { UnansweredSteps } from './unsettled-calls.js';
@@ -27,6 +27,9 @@ interface Run extends SharedRun {
   readonly bodies: Bodies;
   readonly unanswered: UnansweredSteps;
   readonly calledNames: ReadonlySet<string>;
+  readonly results: RunResults;
+  /** Ends the handler with an error that it cannot catch. */
+  fail(error: unknown): void;
   /** The handler has read a part of a step's value that could not be stored (stored-values.ts). */
   onLostPartRead(step: string, error: Error): void;
   /** The handler has tested an error for a class that its copy lacks (error-classes.ts). */
@@ -200,7 +203,7 @@ export class Answers {
 
   /** Settles a call with its outcome, which is the entry at `index`. */
   #deliver(call: Call, { kind, payload, code, error }: HistoryEntry, index: number): void {
-    const { phase, bodies, open, abort } = this.#run;
+    const { phase, bodies, open, results, fail } = this.#run;
     open.delete(call.key);
     bodies.backoffs.delete(call);
     // A step that delays a cancel is stored after it, but must not take the handler past it.
@@ -217,13 +220,13 @@ export class Answers {
         : toWaitError(call, error);
       this.#storedErrors.add(thrown);
       call.reject(thrown);
-    } else if (call.kind === 'sleep') {
+    } else if (call.kind === 'sleep' || call.omitsResults) {
       call.resolve(undefined);
     } else if (call.kind === 'children') {
       // `runChildren` with an empty list starts nothing, and stores only a note as its outcome.
       const isEmptyList = kind === 'note';
       if (isEmptyList) call.resolve([]);
-      else this.queueWork(this.#readChildren(call.name), call.resolve, abort);
+      else this.queueWork(results.collectValues(call.name), call.resolve, fail);
     } else {
       call.resolve(this.restoreValue(call, payload));
     }
@@ -240,11 +243,5 @@ export class Answers {
       restoreError: (stored) => this.#restoreError(stored),
       onLostPartRead: this.#run.onLostPartRead,
     });
-  }
-
-  async #readChildren(name: string): Promise<unknown[]> {
-    const { port, decode } = this.#host;
-    const results = await collectResults((cursor) => port.readChildren(name, cursor), decode);
-    return results.map(({ value }) => value);
   }
 }

@@ -48,12 +48,14 @@ import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type {
   ChildrenOptions,
   ChildTask,
+  DependencyResult,
   HandlerContext,
   StepContext,
   StepOptions,
 } from '../../../../protocol/handlers.js';
 import { codedError, StoppedError } from '../../errors.js';
-import { type StopReason, stoppedState } from '../../executor.js';
+import { type ResultReader, type StopReason, stoppedState } from '../../executor.js';
+import { isResultsTooLarge } from '../../result-budget.js';
 import { SecretMask } from '../../secret-mask.js';
 import {
   type Call,
@@ -77,6 +79,7 @@ import { Phase, type SharedRun } from './phase.js';
 import { type CallKind, Replay, toKey } from './replay.js';
 import type { Pacer } from './replay-pace.js';
 import {
+  checkBoolean,
   checkName,
   encodeCheckpoint,
   encodeChildren,
@@ -87,12 +90,15 @@ import {
 } from './requests.js';
 import { describeFailure, toRetryPolicy } from './retries.js';
 import { RunLoop } from './run-loop.js';
+import { RunResults } from './run-results.js';
 import { Answers } from './settle-calls.js';
 import { Bodies } from './step-bodies.js';
 import { listWrappedErrors } from './stored-errors.js';
 import { StreamWriter } from './stream-writer.js';
 import { Undos } from './undos.js';
 import { UnansweredSteps } from './unsettled-calls.js';
+
+type RunChildrenOptions = ChildrenOptions & { readonly results?: boolean };
 
 /** After `continueAsNew`, a history begins with the input, followed by any undelivered cancel. */
 const INHERITED_CANCEL_INDEX = 1;
@@ -110,6 +116,7 @@ export class Steps {
   readonly #writer: EntryWriter;
   readonly #unanswered: UnansweredSteps;
   readonly #undos: Undos;
+  readonly #results: RunResults;
   readonly #handlerStream: HandlerStream;
   readonly #calledNames = new Set<string>();
   /** How often the handler has waited for each signal. */
@@ -143,6 +150,7 @@ export class Steps {
 
     this.#writer = new EntryWriter(this.#sync, () => this.#answers.seen);
     this.#unanswered = new UnansweredSteps(host.clock);
+    this.#results = new RunResults(host);
     const stream = new StreamWriter(host, this.#sync, this.#mask);
     this.#handlerStream = new HandlerStream(stream);
 
@@ -169,6 +177,8 @@ export class Steps {
       bodies: this.#bodies,
       unanswered: this.#unanswered,
       calledNames: this.#calledNames,
+      results: this.#results,
+      fail: (error) => this.#fail(error),
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
       onLostClassTested: (error) => this.#onLostClassTested(error),
     });
@@ -176,6 +186,7 @@ export class Steps {
       ...shared,
       answers: this.#answers,
       bodies: this.#bodies,
+      results: this.#results,
     });
     this.#loop = new RunLoop(host, pacer, {
       ...shared,
@@ -202,9 +213,7 @@ export class Steps {
     return this.#call('step', name, options?.undo, (call) => {
       if (typeof body !== 'function') throw new TypeError('its body must be a function');
       const policy = toRetryPolicy(this.#host.assignment, options);
-      const isIrreversible = options?.irreversible ?? false;
-      if (typeof isIrreversible !== 'boolean')
-        throw new TypeError('irreversible must be a boolean');
+      const isIrreversible = checkBoolean('irreversible', options?.irreversible) ?? false;
       const { beginsAt } = this.#answers;
       call.step = { body, policy, isIrreversible, context: new AsyncResource('Step'), beginsAt };
     });
@@ -242,9 +251,10 @@ export class Steps {
     return false;
   }
 
-  runChildren(name: string, tasks: readonly ChildTask[], options: ChildrenOptions = {}) {
+  runChildren(name: string, tasks: readonly ChildTask[], options: RunChildrenOptions = {}) {
     return this.#call('children', name, options?.undo, (call, isNew) => {
-      checkOptions('runChildren', options, { undo: true });
+      checkOptions('runChildren', options, { undo: true, results: true });
+      call.omitsResults = checkBoolean('results', options.results) === false;
       if (!isNew) {
         if (fingerprintChildren(tasks) !== this.#replay.calls.get(call.key)?.fingerprint)
           throw codedError(
@@ -278,6 +288,33 @@ export class Steps {
     return this.step(toFailuresStep(name), () =>
       ref === undefined ? [] : readFailedChildren(this.#host, ref),
     );
+  }
+
+  /** If the results are too large, the task fails even if the handler catches the error. */
+  async collectDependencies(read: ResultReader): Promise<DependencyResult[]> {
+    try {
+      return await this.#results.collectDependencies(read);
+    } catch (error) {
+      if (isResultsTooLarge(error)) this.#refuseAndThrow('results', error);
+      throw error;
+    }
+  }
+
+  streamChildren(name: string): AsyncIterable<DependencyResult> {
+    // After `childFailed`, a retry can still change the results, unless the task is being undone.
+    const stored = this.#replay.calls.get(toKey(name));
+    const hasReturned =
+      stored?.kind === 'children' &&
+      stored.outcome !== null &&
+      stored.outcome.entry.code === undefined &&
+      !this.#open.has(stored.key);
+    const isInUndo = this.isUndoRun && this.#isInBody && this.#calledNames.has(name);
+
+    if (!hasReturned && !isInUndo) {
+      const advice = 'streamResults: runChildren with this name must have returned first';
+      this.#refuseAndThrow(name, new TypeError(advice));
+    }
+    return this.#results.streamChildren(name, (page) => this.inTurn(page));
   }
 
   /**
@@ -383,11 +420,7 @@ export class Steps {
   }
 
   emit(chunk: unknown): void {
-    if (this.#callCount > 0) {
-      const error = createMixedEmitError();
-      this.#refuse('emit', error).catch(() => {});
-      throw error;
-    }
+    if (this.#callCount > 0) this.#refuseAndThrow('emit', createMixedEmitError());
     this.#handlerStream.emit(chunk);
   }
 
@@ -676,13 +709,21 @@ export class Steps {
    * because the attempt cannot end until that body has ended.
    */
   #refuse(name: string, error: unknown, leaveUnanswered = forever): Promise<never> {
-    const refusal = toEngineError(name, error);
-    // The steps before an invalid call can still be undone.
-    if (this.#isOnlyReplayed) this.#undos.onReplayEnd({ type: 'threw', error: refusal });
-    else this.#abort(refusal);
+    this.#fail(toEngineError(name, error));
     if (!this.#isInBody) return leaveUnanswered();
     (this.#scope as Scope).isRefused = true;
     return Promise.reject(error);
+  }
+
+  #refuseAndThrow(name: string, error: unknown): never {
+    this.#refuse(name, error).catch(() => {});
+    throw error;
+  }
+
+  #fail(error: unknown): void {
+    // The steps that the replay has reached so far can still be undone.
+    if (this.#isOnlyReplayed) this.#undos.onReplayEnd({ type: 'threw', error });
+    else this.#abort(error);
   }
 
   /**

@@ -22,12 +22,12 @@ import { isRepairable } from '../../../../model/steps/undo.js';
 import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Timer } from '../../../../shared/clock.js';
 import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.js';
-import { collectResults, readPages } from '../../results.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
 import type { SharedRun } from './phase.js';
 import { IS_PARALLEL, type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
 import { UNDO_POLICY } from './retries.js';
+import type { RunResults } from './run-results.js';
 import type { Answers } from './settle-calls.js';
 import type { Bodies } from './step-bodies.js';
 import { listWrappedErrors } from './stored-errors.js';
@@ -43,6 +43,7 @@ const MAX_REACH_MS = MAX_WAIT_IN_SLOT_MS;
 interface Run extends SharedRun {
   readonly answers: Answers;
   readonly bodies: Bodies;
+  readonly results: RunResults;
 }
 
 export class Undos {
@@ -281,22 +282,9 @@ export class Undos {
     return this.#run.answers.restoreValue(step, entry.payload) ?? null;
   }
 
-  async #readChildren({ name }: Call): Promise<StartedChild[]> {
-    const entryIndex = this.#replay.childrenIndexes.get(name);
-    if (entryIndex === undefined) return [];
-
-    const { port, decode } = this.#host;
-    const results = await collectResults((cursor) => port.readChildren(name, cursor), decode);
-    if (results.length === 0) throw new NonRetryableError('the children were deleted');
-
-    const halfDoneIds = new Set<string>();
-    for await (const page of readPages((cursor) => port.readFailedChildren(entryIndex, cursor)))
-      for (const { id, needsUndo } of page) if (needsUndo) halfDoneIds.add(id);
-
-    return results.flatMap(({ id, state, value }, index) => {
-      if (state === 'succeeded') return { index, id, value };
-      return halfDoneIds.has(id) ? { index, id, value: undefined } : [];
-    });
+  async #readChildren(call: Call): Promise<StartedChild[]> {
+    const entryIndex = this.#replay.childrenIndexes.get(call.name);
+    return entryIndex === undefined ? [] : this.#run.results.listStarted(call, entryIndex);
   }
 
   #waitToReach(): void {

@@ -113,7 +113,8 @@ class Context(_Stoppable):
         """Adds a JSON value of at most 1 MiB to the task's stream, which `client.stream` reads.
 
         The call does not wait for the cluster, so a coroutine calls it without `await`. All chunks
-        are stored before the task's result, and a new attempt withdraws the chunks of this attempt.
+        are stored before the task's result, and a new attempt withdraws the chunks of this attempt,
+        unless a checkpoint has kept them.
 
         Raises a QuorateError with the code invalidChunk if the chunk is not JSON, is too large or
         contains a secret. If the stream outgrows 16 MiB, the task fails with checkpointsTooLarge.
@@ -139,9 +140,13 @@ class Context(_Stoppable):
         request = self._attempt.encode("getCheckpoint", "the checkpoint", name=name)
         return unpack(self._call(request), default)
 
-    def set_checkpoint(self, name: str, value: Any) -> None:
-        """Stores JSON or bytes with the task. Returns when the cluster has it on disk."""
-        self._call(self._encode_checkpoint(name, value))
+    def set_checkpoint(self, name: str, value: Any, *, keep_chunks: bool | None = None) -> None:
+        """Stores JSON or bytes with the task. Returns when the cluster has it on disk.
+
+        `keep_chunks` says whether the chunks that you have emitted so far outlast a retry. If you emit
+        both before and after a checkpoint without saying so, the task fails with invalidStep.
+        """
+        self._call(self._encode_checkpoint(name, value, keep_chunks))
 
     def results(self) -> list[DependencyResult]:
         """The results of the task's dependencies, in the order of `dependsOn`.
@@ -176,17 +181,18 @@ class Context(_Stoppable):
         """Like `get_checkpoint`, without blocking the event loop."""
         return await self._attempt.call_in_thread(lambda: self.get_checkpoint(name, default))
 
-    async def aset_checkpoint(self, name: str, value: Any) -> None:
+    async def aset_checkpoint(self, name: str, value: Any, *, keep_chunks: bool | None = None) -> None:
         """Like `set_checkpoint`, without blocking the event loop. Calls are stored in their order."""
-        request = self._encode_checkpoint(name, value)
+        request = self._encode_checkpoint(name, value, keep_chunks)
         await self._attempt.call_in_thread(lambda: self._call(request))
 
     async def aresults(self) -> list[DependencyResult]:
         """Like `results`, without blocking the event loop."""
         return await self._attempt.call_in_thread(self.results)
 
-    def _encode_checkpoint(self, name: str, value: Any) -> bytes:
-        return self._attempt.encode("setCheckpoint", "the checkpoint", name=name, **pack(value))
+    def _encode_checkpoint(self, name: str, value: Any, keep_chunks: bool | None) -> bytes:
+        fields = {"name": name, "keepChunks": keep_chunks, **pack(value)}
+        return self._attempt.encode("setCheckpoint", "the checkpoint", **fields)
 
     def _call(self, request: bytes) -> dict[str, Any]:
         reply = self._attempt.call(request)

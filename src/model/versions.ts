@@ -132,6 +132,10 @@ export const RULES = {
   recordedRemovals: 11,
   /** A rule of a task: a run collects at most 32 MiB of results, and that failure undoes nothing. */
   boundedResults: 11,
+  /** A write can keep the chunks of a step (`keptSteps`), so that no later reset withdraws them. */
+  keptChunks: 11,
+  /** A rule of a task: a try that emits around a checkpoint must say whether to keep its chunks. */
+  declaredChunks: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

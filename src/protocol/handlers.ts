@@ -42,7 +42,8 @@ export interface StepContext {
   /**
    * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value
    * of at most 1 MiB. The call returns at once, and all chunks are stored before the step's value.
-   * If the step runs again, the chunks of the new try replace those of this try. Calls after the
+   * If the step runs again, the chunks of the new try replace those of this try, unless a
+   * checkpoint has kept them. Calls after the
    * end of the try are ignored.
    * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large
    * or contains a secret; `checkpointsTooLarge` if the task's history has reached its limit of 16
@@ -88,6 +89,17 @@ export interface StepOptions<Value = unknown> {
   readonly maxAttempts?: number;
   /** The waits between its tries: `delay`, `maxDelay` and `jitter`, as for a task. */
   readonly backoff?: NonNullable<TaskRequest['backoff']>;
+}
+
+/** The options of `setCheckpoint`. */
+export interface CheckpointOptions {
+  /**
+   * Says what a retry does with the chunks that this step or handler has emitted so far. With true,
+   * those chunks stay, because the retry continues after them. With false, the retry withdraws
+   * them. If you emit both before and after a checkpoint without this option, the task fails with
+   * `invalidStep`.
+   */
+  readonly keepChunks?: boolean;
 }
 
 /** A class of errors. Stored errors refer to it by its name. */
@@ -277,12 +289,16 @@ export interface HandlerContext {
    * Stores a JSON value or bytes with the task. If a later attempt has already begun, the call
    * never resolves.
    */
-  readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
+  readonly setCheckpoint: (
+    name: string,
+    value: unknown,
+    options?: CheckpointOptions,
+  ) => Promise<void>;
   /**
    * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value
    * of at most 1 MiB, and readers get it with `step: '(handler)'`. The call returns at once, and all
-   * chunks are stored before the task's result. A new attempt withdraws the chunks of this attempt.
-   * Calls after the handler has ended are ignored.
+   * chunks are stored before the task's result. A new attempt withdraws the chunks of this attempt,
+   * unless a checkpoint has kept them. Calls after the handler has ended are ignored.
    *
    * A handler with steps, waits or children must use the `emit` that the body of each step gets.
    * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large

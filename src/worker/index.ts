@@ -3,6 +3,7 @@ export type { Resources } from '../model/task.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
+  type CheckpointOptions,
   type ChildrenOptions,
   type ChildTask,
   type DependencyResult,

@@ -122,7 +122,10 @@ function hasCurrentStream({ stream }: HistoryHeader, { streamPart, streamedTry }
   const segments = streamPart.flat();
   const last = segments.at(-1);
   const length = last === undefined ? 0 : last.start + countPositions(last);
-  const expectedBytes = streamedTry.reduce((sum, { bytes }) => sum + bytes, stream.obsoleteBytes);
+  const expectedBytes = streamedTry.reduce(
+    (sum, { bytes, kept }) => sum + bytes + (kept?.bytes ?? 0),
+    stream.obsoleteBytes,
+  );
 
   return length === stream.length && measureSegments(segments) === expectedBytes;
 }

@@ -161,6 +161,8 @@ export interface HistoryWrite<Children> {
   readonly values: readonly CheckpointValue[];
   /** What the write appends to the task's stream. */
   readonly segments?: readonly Segment[];
+  /** The steps whose chunks so far must outlast their retries (stream.ts). */
+  readonly keptSteps?: readonly string[];
   /** The cluster version whose rules the attempt follows (task-rules.ts). */
   readonly rulesVersion?: number;
 }

@@ -11,6 +11,10 @@
  * reset makes the positions 0 and 1 *obsolete*. Readers skip obsolete positions, and the following
  * writes delete them.
  *
+ * A step that continues from a checkpoint can *keep* its chunks so far. Its next reset then
+ * withdraws only the later chunks, and is called a *rewind*. Readers can only discard all chunks of
+ * a step, so a rewind sends them back to the beginning of the stream.
+ *
  * Consecutive chunks of one step form a *segment*, and consecutive segments are stored together in
  * a *part*, which is a row of the task's history. See docs/decisions/streams.md for the reasons.
  */
@@ -40,15 +44,25 @@ export interface Segment {
 export interface StoredSegment extends Segment {
   /** The position of the first chunk, or of the reset. */
   readonly start: number;
+  /** Marks a reset that has left the step's kept chunks. Readers do not get this segment. */
+  readonly isRewind?: true;
 }
 
-/** Where the latest try of a step is in the stream. The step's earlier positions are obsolete. */
+/** The positions from the first number up to, but not including, the second number. */
+export type PositionRange = readonly [from: number, to: number];
+
+/**
+ * Where the latest try of a step is in the stream, without the part that the step has kept. The
+ * step's earlier positions are obsolete, unless they are kept.
+ */
 export interface StreamedTry {
   /** The first position of the try, and the index of the part that holds that position. */
   readonly start: number;
   readonly firstPart: number;
   /** The size of the try's segments. */
   readonly bytes: number;
+  /** The step's segments that begin in these ranges are kept. `bytes` is their size. */
+  readonly kept?: { readonly ranges: readonly PositionRange[]; readonly bytes: number };
 }
 
 export interface StreamHeader {
@@ -58,6 +72,8 @@ export interface StreamHeader {
   readonly obsoleteBytes: number;
   /** No part before this index has an obsolete segment. */
   readonly firstObsoletePart: number;
+  /** How many rewinds the stream has had. Missing before the first. */
+  readonly rewinds?: number;
 }
 
 export const EMPTY_STREAM: StreamHeader = { length: 0, obsoleteBytes: 0, firstObsoletePart: 0 };

@@ -247,6 +247,12 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
           "What to append to the task's stream: the name of a step, and the JSON text of each chunk. A segment without chunks withdraws the earlier chunks of its step",
       }),
     ),
+    keptSteps: Type.Optional(
+      Type.Array(CheckpointName, {
+        maxItems: MAX_WRITE_ENTRIES,
+        description: 'The steps whose chunks so far can no longer be withdrawn',
+      }),
+    ),
   }),
 );
 

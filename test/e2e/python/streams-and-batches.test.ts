@@ -43,6 +43,20 @@ def unconfirmed(input, context):
     os.write(4, b"".join(context._attempt.encode("emit", "", value=chunk) for chunk in chunks))
 
 @handler
+def translate(options, context):
+    for page in range(context.get_checkpoint("page", 0), 3):
+        context.emit(page)
+        if (context.attempt, page) == (1, 1): os._exit(1)
+        context.set_checkpoint("page", page + 1, **options)
+
+@handler
+async def atranslate(options, context):
+    for page in range(await context.aget_checkpoint("page", 0), 3):
+        context.emit(page)
+        if (context.attempt, page) == (1, 1): raise Exception("cut off")
+        await context.aset_checkpoint("page", page + 1, **options)
+
+@handler
 def megabyte(input, context): return "x" * 1_000_000
 
 @handler
@@ -102,6 +116,15 @@ for (const concurrency of [1, 4])
     await t.test('a new attempt withdraws the chunks of a crashed process', async (t) => {
       for (const chunks of [['é\n', { a: [1] }, null], []])
         t.same(await run('speak', chunks), { chunks, outcome: null, failures: 1 });
+    });
+
+    await t.test('a checkpoint must say whether it keeps the chunks', async (t) => {
+      for (const name of ['translate', 'atranslate']) {
+        t.same((await run(name, { keep_chunks: true })).chunks, [0, 1, 2]);
+        t.same((await run(name, { keep_chunks: false })).chunks, [1, 2]);
+        t.match(await run(name, { keep_chunks: 'no' }), { outcome: 'invalidStep' });
+      }
+      t.same(await run('atranslate', {}), { chunks: [0], outcome: 'invalidStep', failures: 1 });
     });
 
     await t.test('results() has a limit, and stream_results() has none', async (t) => {

@@ -32,7 +32,7 @@ import { applyDelay } from '../tasks/next-attempt.js';
 import { recordSavedWork } from '../tasks/preemption.js';
 import { noteAbortedChild } from './aborted-steps.js';
 import { fitsHistory } from './size-limits.js';
-import { measureStreamGrowth, storeSegments } from './stream.js';
+import { keepChunks, measureStreamGrowth, storeSegments } from './stream.js';
 import { noteIrreversibleWork, noteUndoEntry } from './undo.js';
 import { append, isCancelled, openWait } from './waits.js';
 
@@ -93,6 +93,8 @@ export function storeWrite(
   storeEntries(context, task, admittedEntries);
   for (const value of write.values) storeValue(context, task, value);
   if (write.segments !== undefined) storeSegments(context, task, write.segments);
+  if (write.keptSteps !== undefined && hasRule(context.state, 'keptChunks'))
+    for (const step of write.keptSteps) keepChunks(context, task, step);
 }
 
 /** The write that begins a history decides which rules the task keeps (model/steps/task-rules.ts). */

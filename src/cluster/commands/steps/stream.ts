@@ -13,6 +13,7 @@ import {
   countPositions,
   isReset,
   MAX_STREAM_PARTS,
+  type PositionRange,
   type Segment,
   type StoredSegment,
   type StreamedTry,
@@ -20,7 +21,7 @@ import {
 } from '../../../model/steps/stream.js';
 import { measureChunks, measureSegments } from '../../../model/steps/stream-size.js';
 import {
-  createLatestTryTest,
+  createLiveTest,
   getStreamEnd,
   PART_READ_BYTES,
   readMeasuredPart,
@@ -77,8 +78,12 @@ export function storeSegments(
     if (isReset(segment)) {
       // Workers do not know which steps have emitted in earlier runs, so many resets are unnecessary.
       if (latestTry === undefined) continue;
-      markObsolete(context, task, latestTry);
-      appendSegment(context, task, segment);
+      if (latestTry.kept === undefined) {
+        markObsolete(context, task, latestTry);
+        appendSegment(context, task, segment);
+      } else if (latestTry.bytes > 0) {
+        rewind(context, task, segment.name, latestTry);
+      }
     } else {
       appendSegment(context, task, segment, latestTry);
       if (latestTry === undefined) addRowName(context, task, 'streamedTry', segment.name);
@@ -91,11 +96,53 @@ export function storeSegments(
   context.events.push({ type: 'streamed', taskId: task.id });
 }
 
+/** Protects the chunks that the step has emitted so far from all later resets. */
+export function keepChunks(context: ApplyContext, task: TaskEntry, step: string): void {
+  const header = headerOf(task);
+  const latestTry = findRow(context, header, 'streamedTry', step);
+  if (latestTry === undefined || latestTry.bytes === 0) return;
+
+  const { part, position } = getStreamEnd(header);
+  const hasObsolete = streamOf(header).obsoleteBytes > 0;
+  // Once the withdrawn segments are deleted, the gaps between the ranges need not be remembered.
+  const ranges: readonly PositionRange[] = hasObsolete
+    ? withRange(latestTry.kept?.ranges ?? [], [latestTry.start, position])
+    : [[0, position]];
+
+  const kept = { ranges, bytes: (latestTry.kept?.bytes ?? 0) + latestTry.bytes };
+  putTry(context, task, step, { start: position, firstPart: part, bytes: 0, kept });
+}
+
+function withRange(ranges: readonly PositionRange[], [from, to]: PositionRange): PositionRange[] {
+  const last = ranges.at(-1);
+  return last?.[1] === from ? ranges.with(-1, [last[0], to]) : [...ranges, [from, to]];
+}
+
+/** Withdraws the chunks that the step has emitted since it last kept its chunks. */
+function rewind(context: ApplyContext, task: TaskEntry, name: string, oldTry: StreamedTry): void {
+  const header = headerOf(task);
+  const { part, position } = getStreamEnd(header);
+  markObsolete(context, task, oldTry);
+
+  // Like a reset, the rewind gets a segment, so that the stream never ends with deleted positions.
+  const newTry = { ...oldTry, start: position, firstPart: part, bytes: 0 };
+  appendSegment(context, task, { name, chunks: [], isRewind: true }, newTry);
+  keepChunks(context, task, name);
+  changeStream(context, task, { rewinds: (streamOf(header).rewinds ?? 0) + 1 });
+}
+
+function putTry(context: ApplyContext, task: TaskEntry, step: string, value: StreamedTry): void {
+  const key = rowKey(headerOf(task), 'streamedTry', step);
+  context.state.payloads.putDecoded(key, { value, bytes: HISTORY_RECORD_BYTES });
+}
+
+type NewSegment = Omit<StoredSegment, 'start'>;
+
 /** Without `continuedTry`, the segment is the beginning of a try. */
 function appendSegment(
   context: ApplyContext,
   task: TaskEntry,
-  segment: Segment,
+  segment: NewSegment,
   continuedTry?: StreamedTry,
 ): void {
   const { payloads } = context.state;
@@ -107,30 +154,36 @@ function appendSegment(
   const isNewPart = index === countRows(header, 'streamPart');
   if (isNewPart) addRowName(context, task, 'streamPart', String(index));
 
+  const { start = end.position, firstPart = index, bytes = 0, kept } = continuedTry ?? {};
   const before = isFull ? { value: [], bytes: 0 } : lastPart;
-  const { after, growthBytes } = withSegment(before.value, segment, end.position);
+  const { after, growthBytes } = withSegment(before.value, segment, end.position, start);
   const partKey = rowKey(header, 'streamPart', String(index));
   payloads.putDecoded(partKey, { value: after, bytes: before.bytes + growthBytes });
 
-  const { start = end.position, firstPart = index, bytes = 0 } = continuedTry ?? {};
-  const latestTry: StreamedTry = { start, firstPart, bytes: bytes + growthBytes };
-  const tryKey = rowKey(header, 'streamedTry', segment.name);
-  payloads.putDecoded(tryKey, { value: latestTry, bytes: HISTORY_RECORD_BYTES });
+  const latestTry = { start, firstPart, bytes: bytes + growthBytes, ...(kept && { kept }) };
+  putTry(context, task, segment.name, latestTry);
 
   changeStream(context, task, { length: end.position + countPositions(segment) }, growthBytes);
 }
 
-/** Chunks that continue the part's last segment join that segment, which saves its overhead. */
+/**
+ * Chunks that continue the part's last segment join that segment, which saves its overhead. A segment
+ * from before `tryStart` is kept, and must not get chunks that a reset may withdraw.
+ */
 function withSegment(
   part: readonly StoredSegment[],
-  segment: Segment,
+  segment: NewSegment,
   start: number,
+  tryStart: number,
 ): { after: StoredSegment[]; growthBytes: number } {
-  const { name, chunks } = segment;
+  const { name, chunks, isRewind } = segment;
   const last = part.at(-1);
-  const continuesLast = last?.name === name && !isReset(last) && !isReset(segment);
-  if (!continuesLast)
-    return { after: [...part, { name, chunks, start }], growthBytes: measureSegments([segment]) };
+  const continuesLast =
+    last?.name === name && last.start >= tryStart && !isReset(last) && !isReset(segment);
+  if (!continuesLast) {
+    const added = { name, chunks, start, ...(isRewind && { isRewind }) };
+    return { after: [...part, added], growthBytes: measureSegments([segment]) };
+  }
 
   const joined = { name, chunks: last.chunks.concat(chunks), start: last.start };
   return { after: part.with(-1, joined), growthBytes: measureChunks(chunks) };
@@ -153,10 +206,10 @@ function deleteObsolete(context: ApplyContext, task: TaskEntry, maxBytes: number
   const header = headerOf(task);
   let { obsoleteBytes, firstObsoletePart: index } = streamOf(header);
 
-  const isOfLatestTry = createLatestTryTest(context, header);
+  const isLive = createLiveTest(context, header);
   for (let readBytes = 0; obsoleteBytes > 0 && readBytes < maxBytes; index++) {
     const part = readPart(context, header, index);
-    const kept = part.filter(isOfLatestTry);
+    const kept = part.filter(isLive);
     if (kept.length < part.length) putRow(context, task, 'streamPart', String(index), kept);
 
     const partBytes = measureSegments(part);

@@ -12,8 +12,10 @@ import {
   EMPTY_STREAM,
   type Segment,
   type StoredSegment,
+  type StreamedTry,
 } from '../../../model/steps/stream.js';
 import { measureSegments } from '../../../model/steps/stream-size.js';
+import { getOrCreate } from '../../../model/util/multimap.js';
 import { countRows, findRow, rowKey } from '../../state/steps/records.js';
 import type { Decoded } from '../../state/tasks/payloads.js';
 import type { Reader } from '../workflows/workflows.js';
@@ -53,17 +55,16 @@ export function readMeasuredPart(
   return { value, bytes: measureSegments(value) };
 }
 
-/** Returns a function that tells whether a segment belongs to the latest try of its step. */
-export function createLatestTryTest(reader: Reader, header: HistoryHeader) {
-  const tryStarts = new Map<string, number>();
+/** Returns a function that tells whether a segment is kept, or belongs to its step's latest try. */
+export function createLiveTest(reader: Reader, header: HistoryHeader) {
+  const tries = new Map<string, StreamedTry | undefined>();
 
   return ({ name, start }: StoredSegment): boolean => {
     if (streamOf(header).obsoleteBytes === 0) return true;
 
-    const tryStart =
-      tryStarts.get(name) ?? findRow(reader, header, 'streamedTry', name)?.start ?? 0;
-    tryStarts.set(name, tryStart);
-    return start >= tryStart;
+    const latestTry = getOrCreate(tries, name, () => findRow(reader, header, 'streamedTry', name));
+    if (latestTry === undefined || start >= latestTry.start) return true;
+    return latestTry.kept?.ranges.some(([from, to]) => from <= start && start < to) === true;
   };
 }
 
@@ -77,7 +78,7 @@ export function readSegments(
   maxBytes: number,
 ): { segments: Segment[]; next: StreamOffset; hasMore: boolean } {
   const end = getStreamEnd(header);
-  const isOfLatestTry = createLatestTryTest(reader, header);
+  const isLive = createLiveTest(reader, header);
   const segments: Segment[] = [];
   let bytes = 0;
 
@@ -88,7 +89,7 @@ export function readSegments(
     bytes += PART_READ_BYTES + part.bytes;
     for (const segment of part.value) {
       const alreadyRead = Math.max(0, from.position - segment.start);
-      if (alreadyRead < countPositions(segment) && isOfLatestTry(segment))
+      if (alreadyRead < countPositions(segment) && !segment.isRewind && isLive(segment))
         segments.push({ name: segment.name, chunks: segment.chunks.slice(alreadyRead) });
     }
   }

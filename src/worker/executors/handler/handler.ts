@@ -475,7 +475,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       continueAsNew: (input) => this.#getSteps().continueAsNew(input),
       nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
       getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
-      setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
+      setCheckpoint: (name, value, options) => this.#getSteps().setCheckpoint(name, value, options),
       emit: (chunk) => this.#getSteps().emit(chunk),
       progress: (value, message) => this.#progress(value, message),
       log: (text) => {

@@ -33,11 +33,15 @@ const START: StreamOffset = { part: 0, position: 0 };
 
 /**
  * An offset is only valid in the stream from which it came. The task gets another stream with each
- * new history. The same applies after a restore of the cluster, which gives out positions again.
+ * new history. The same applies after a restore of the cluster, which gives out positions again,
+ * and after a rewind, which withdraws only some chunks of a step.
  */
 function getStreamId(replica: Replica, task: Task): string {
   const { id, stream } = headerOf(task);
-  return stream === undefined ? NO_STREAM : `${getClusterRef(replica).timeline}.${id}`;
+  if (stream === undefined) return NO_STREAM;
+
+  const rewinds = stream.rewinds === undefined ? '' : `.${stream.rewinds}`;
+  return `${getClusterRef(replica).timeline}.${id}${rewinds}`;
 }
 
 const formatCursor = (streamId: string, { part, position }: StreamOffset): string =>

@@ -158,6 +158,7 @@ function toStoredWrite({
   entries,
   values,
   segments,
+  keptSteps,
   rulesVersion,
 }: Write): HistoryWrite<TaskTemplate> | null {
   let hasOversizedValue = false;
@@ -184,6 +185,7 @@ function toStoredWrite({
     entries: entries.map(toStoredEntry),
     values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
     ...(segments && { segments: segments.map(({ name, chunks }) => ({ name, chunks })) }),
+    ...(keptSteps && { keptSteps }),
     ...(rulesVersion !== undefined && { rulesVersion }),
   };
   return hasOversizedValue ? null : write;

@@ -130,7 +130,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
 
   onMessage(message: Message): void {
     const context = this.#context as ProcessContext;
-    const { type, name, cursor, stream, text, confirm, collect } = message;
+    const { type, name, cursor, stream, text, confirm, collect, keepChunks } = message;
     switch (type) {
       case 'log':
         if (typeof text !== 'string') throw protocolError('a "log" without a "text"');
@@ -148,7 +148,13 @@ class ProcessAttempt implements RunningAttempt, CallMember {
         return;
       case 'setCheckpoint': {
         const value = unpackValue(message, this.assignment);
-        this.#serve(() => context.setCheckpoint(name as string, value).then(() => ({})));
+        const options = { keepChunks: keepChunks as boolean };
+        this.#serve(async () => {
+          // A checkpoint must not move past a chunk that was refused.
+          if (this.#failure !== null) throw this.#failure;
+          await context.setCheckpoint(name as string, value, options);
+          return {};
+        });
         return;
       }
       case 'getResults':

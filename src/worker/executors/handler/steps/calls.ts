@@ -20,6 +20,7 @@ import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.js';
 import type { CallKind, Note } from './replay.js';
 import { toDerivedName } from './requests.js';
 import type { RetryPolicy } from './retries.js';
+import type { TryStream } from './try-stream.js';
 
 /** What the steps need of their attempt. */
 export interface StepsHost {
@@ -112,6 +113,8 @@ export interface Scope {
   owner: StepsHost | null;
   /** The name of the step whose body is running, or null inside `nonCancellable`. */
   readonly step: string | null;
+  /** The stream of the body's try. */
+  stream?: TryStream;
   /** The body has made a call that fails the task, so its value does not count. */
   isRefused?: boolean;
   /** The body may return early because of a cancel (cancel-watch.ts). */

@@ -8,7 +8,8 @@
  */
 import { HANDLER_STEP } from '../../../../model/steps/stream.js';
 import { codedError } from '../../errors.js';
-import type { StreamWriter, TryStream } from './stream-writer.js';
+import type { StreamWriter } from './stream-writer.js';
+import type { TryHooks, TryStream } from './try-stream.js';
 
 export const createMixedEmitError = (): Error =>
   codedError(
@@ -18,12 +19,18 @@ export const createMixedEmitError = (): Error =>
 
 export class HandlerStream {
   readonly #writer: StreamWriter;
+  readonly #hooks: TryHooks;
   #try: TryStream | null = null;
   #isUsed = false;
   #hasEnded = false;
 
-  constructor(writer: StreamWriter) {
+  constructor(writer: StreamWriter, hooks: TryHooks) {
     this.#writer = writer;
+    this.#hooks = hooks;
+  }
+
+  get currentTry(): TryStream | null {
+    return this.#try;
   }
 
   /** Whether the handler has called `context.emit` in this run. */
@@ -33,13 +40,13 @@ export class HandlerStream {
 
   /** Withdraws what earlier attempts have emitted. Call this before the handler runs. */
   restart(): void {
-    this.#try = this.#writer.beginTry(HANDLER_STEP);
+    this.#try = this.#writer.beginTry(HANDLER_STEP, this.#hooks);
   }
 
   emit(chunk: unknown): void {
     if (this.#hasEnded) return;
     this.#isUsed = true;
-    this.#try ??= this.#writer.beginTry(HANDLER_STEP);
+    this.#try ??= this.#writer.beginTry(HANDLER_STEP, this.#hooks);
     this.#try.emit(chunk);
   }
 

@@ -56,7 +56,13 @@ export interface HistoryListener {
   onSuperseded(): void;
 }
 
-type Item = NewEntry | CheckpointValue | Segment;
+/** Keeps the chunks of the step `name`. One write stores that together with the checkpoint. */
+export interface KeptChunks {
+  readonly name: string;
+  readonly checkpoint: CheckpointValue | null;
+}
+
+type Item = NewEntry | CheckpointValue | Segment | KeptChunks;
 
 interface Queued {
   readonly item: Item;
@@ -203,10 +209,11 @@ export class HistorySync {
 
   /**
    * Later chunks would leave a gap in the stream, and the step's value would make the gap final.
+   * So would a checkpoint that keeps the chunks.
    */
   #followsLostChunks(item: Item): boolean {
     const isStepValue = isEntry(item) && item.kind === 'step';
-    return (isSegment(item) || isStepValue) && this.hasLostChunks(item.name);
+    return (isSegment(item) || isStepValue || keepsChunks(item)) && this.hasLostChunks(item.name);
   }
 
   #add(entries: readonly HistoryEntry[]): void {
@@ -216,18 +223,33 @@ export class HistorySync {
 
 const isEntry = (item: Item): item is NewEntry => 'kind' in item;
 const isSegment = (item: Item): item is Segment => 'chunks' in item;
+const keepsChunks = (item: Item): item is KeptChunks => 'checkpoint' in item;
 
 function toWrite(seq: number, queued: readonly Queued[]): HistoryWrite<ChildRequest[]> {
   const entries: NewEntry[] = [];
   const values = new Map<string, CheckpointValue>();
   const segments: Segment[] = [];
+  const keptSteps: string[] = [];
   for (const { item } of queued) {
-    if (isSegment(item)) segments.push(item);
-    else if (isEntry(item)) entries.push(item);
-    else values.set(item.name, item);
+    if (isSegment(item)) {
+      segments.push(item);
+    } else if (isEntry(item)) {
+      entries.push(item);
+    } else if (keepsChunks(item)) {
+      keptSteps.push(item.name);
+      if (item.checkpoint !== null) values.set(item.checkpoint.name, item.checkpoint);
+    } else {
+      values.set(item.name, item);
+    }
   }
 
-  return { seq, entries, values: [...values.values()], ...(segments.length > 0 && { segments }) };
+  return {
+    seq,
+    entries,
+    values: [...values.values()],
+    ...(segments.length > 0 && { segments }),
+    ...(keptSteps.length > 0 && { keptSteps }),
+  };
 }
 
 /**
@@ -253,6 +275,9 @@ function countNextWrite(queue: readonly Queued[]): number {
 
 function measureItem(item: Item): number {
   if (isSegment(item)) return measureSegments([item]);
+  if (keepsChunks(item))
+    return measureName(item.name) + (item.checkpoint === null ? 0 : measureItem(item.checkpoint));
+
   const { name, payload = '' } = item;
   return measureName(name) + (typeof payload === 'string' ? payload.length : payload.data.length);
 }

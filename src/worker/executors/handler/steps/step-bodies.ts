@@ -38,6 +38,7 @@ import { HAS_PARTS, type Replay } from './replay.js';
 import { checkStored, encodeStepValue } from './requests.js';
 import { describeFailedTry } from './retries.js';
 import type { StreamWriter } from './stream-writer.js';
+import type { TryStream } from './try-stream.js';
 
 /** What the bodies need of their run. */
 interface Run extends SharedRun {
@@ -267,7 +268,7 @@ export class Bodies {
     cancelWatch.onBodyStart(scope);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
 
-    const stream = this.#run.stream.beginTry(call.name, () => this.#resetFailedSteps(call));
+    const stream = this.#beginStream(call, scope);
     try {
       const value = await scopes.run(scope, body, {
         idempotencyKey,
@@ -306,6 +307,17 @@ export class Bodies {
       this.#running.delete(call);
       this.#run.onChange();
     }
+  }
+
+  #beginStream(call: Call, scope: Scope): TryStream {
+    scope.stream = this.#run.stream.beginTry(call.name, {
+      beforeFirstChunk: () => this.#resetFailedSteps(call),
+      onRefused: (error) => {
+        scope.isRefused = true;
+        this.#run.abort(error);
+      },
+    });
+    return scope.stream;
   }
 
   /**

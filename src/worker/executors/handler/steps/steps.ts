@@ -46,6 +46,7 @@ import { checkOptions } from '../../../../client/check-options.js';
 import { type CheckpointValue, MAX_STEPS } from '../../../../model/steps/history.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type {
+  CheckpointOptions,
   ChildrenOptions,
   ChildTask,
   DependencyResult,
@@ -72,7 +73,7 @@ import { Checkpoints } from './checkpoints.js';
 import { EntryWriter } from './entry-writer.js';
 import { readFailedChildren, toFailuresStep } from './failed-children.js';
 import { createMixedEmitError, HandlerStream } from './handler-stream.js';
-import { HistorySync, type StoredHistory } from './history.js';
+import { HistorySync, type KeptChunks, type StoredHistory } from './history.js';
 import { Linger } from './outside-awaits.js';
 import type { ParsedInput } from './parsed-input.js';
 import { Phase, type SharedRun } from './phase.js';
@@ -152,7 +153,7 @@ export class Steps {
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#results = new RunResults(host);
     const stream = new StreamWriter(host, this.#sync, this.#mask);
-    this.#handlerStream = new HandlerStream(stream);
+    this.#handlerStream = new HandlerStream(stream, { onRefused: (error) => this.#fail(error) });
 
     const shared: SharedRun = {
       phase: this.#phase,
@@ -371,7 +372,7 @@ export class Steps {
     return payload === null ? undefined : this.#host.decode(payload);
   }
 
-  setCheckpoint(name: string, value: unknown): Promise<void> {
+  setCheckpoint(name: string, value: unknown, options: CheckpointOptions = {}): Promise<void> {
     this.#onCall();
     const usesSteps = this.#callCount > 0;
     const isAfterAbort = this.#phase.isAborted && usesSteps && !this.#isInBody;
@@ -379,7 +380,12 @@ export class Steps {
 
     try {
       checkName(name, this.#mask, this.#host.assignment);
+      checkOptions('setCheckpoint', options, { keepChunks: true });
+      const keepChunks = checkBoolean('keepChunks', options.keepChunks);
       const payload = encodeCheckpoint(name, value, this.#mask, this.#host.assignment);
+      const stream = this.#scope?.stream ?? this.#handlerStream.currentTry;
+      const keptStep = stream?.onCheckpoint(name, keepChunks) ?? null;
+
       const { seen } = this.#answers;
       const toWrite = this.#isInBody
         ? this.#checkpoints.setInStep(name, payload, seen)
@@ -393,23 +399,24 @@ export class Steps {
       // The first step writes its `begin` entry only later. Write the notes now, because the value
       // that the handler has read from a checkpoint must be stored before the checkpoint changes.
       if (this.#callCount > 0) this.#writer.writeDeferredNotes();
-      return this.inTurn(toWrite === null ? Promise.resolve() : this.#writeCheckpoint(toWrite));
+      const item = keptStep === null ? toWrite : { name: keptStep, checkpoint: toWrite };
+      return this.inTurn(item === null ? Promise.resolve() : this.#writeCheckpoint(name, item));
     } catch (error) {
       return this.#refuse(name, error);
     }
   }
 
-  #writeCheckpoint(value: CheckpointValue): Promise<void> {
+  #writeCheckpoint(name: string, item: CheckpointValue | KeptChunks): Promise<void> {
     // If the write fails, only code that is never replayed may see the error. Other code could
     // catch the error, and take a path that its replay would not take.
     const maySeeError = this.#isInBody || !this.#writer.hasHistory;
 
     return new Promise((resolve, reject) => {
-      this.#sync.write(value, (isStored) => {
+      this.#sync.write(item, (isStored) => {
         if (isStored) {
           resolve();
         } else if (maySeeError) {
-          const message = `'${value.name}' was not stored: its attempt is over`;
+          const message = `'${name}' was not stored: its attempt is over`;
           reject(new StoppedError('superseded', message));
         } else {
           this.#phase.abort({ type: 'stopped', reason: 'superseded' });

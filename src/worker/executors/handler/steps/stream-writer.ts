@@ -15,24 +15,19 @@ import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/steps/stream
 import { measureChunk } from '../../../../model/steps/stream-size.js';
 import { stringifyPayload } from '../../../../model/util/json-numbers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import { hasTaskRule } from '../../../../model/steps/task-rules.js';
 import { atNextPeriod } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../secret-mask.js';
 import { hasExactValues } from '../../value-rule.js';
 import type { StepsHost } from './calls.js';
 import type { HistorySync } from './history.js';
+import { type TryHooks, TryStream } from './try-stream.js';
 
 const MIN_PERIOD_MS = 50;
 const MAX_PERIOD_MS = 200;
 /** A segment is stored and read as a whole, so a burst of chunks is split into several segments. */
 const FULL_SEGMENT_BYTES = 32 << 10;
-
-/** The stream as one try of a step sees it. */
-export interface TryStream {
-  readonly emit: (chunk: unknown) => void;
-  /** Sends the remaining chunks. Later chunks are ignored, because a new try may have begun. */
-  end(): void;
-}
 
 export class StreamWriter {
   readonly #host: StepsHost;
@@ -54,32 +49,20 @@ export class StreamWriter {
     this.#mask = mask;
   }
 
-  /**
-   * A new try resets its step, even if the new try will not emit anything. `beforeFirstChunk` can
-   * reset other steps, whose text stays until this try has something to show instead.
-   */
-  beginTry(name: string, beforeFirstChunk?: () => void): TryStream {
+  /** A new try resets its step, even if the new try will not emit anything. */
+  beginTry(name: string, hooks: TryHooks): TryStream {
     this.reset(name);
 
-    let hasEmitted = false;
-    let hasEnded = false;
-    return {
-      emit: (chunk) => {
-        if (hasEnded) return;
-        const json = encodeChunk(name, chunk, this.#mask, this.#host.assignment);
-
-        if (!hasEmitted) beforeFirstChunk?.();
-        hasEmitted = true;
-        this.#emit(name, json);
-      },
-      end: () => {
-        hasEnded = true;
-        this.flush(name);
-      },
-    };
+    return new TryStream(name, hooks, {
+      needsDeclaration: hasTaskRule(this.#host.assignment, 'declaredChunks'),
+      encode: (chunk) => encodeChunk(name, chunk, this.#mask, this.#host.assignment),
+      append: (json) => this.#emit(name, json),
+      flush: () => this.flush(name),
+      write: (kept) => this.#sync.write(kept),
+    });
   }
 
-  /** Tells readers to discard the step's chunks. A reset is a write without chunks. */
+  /** Withdraws the chunks that the step has not kept. A reset is a write without chunks. */
   reset(name: string): void {
     const { streamLength = 0 } = this.#host.assignment;
     const mayHaveChunks = streamLength > 0 || this.#emittingSteps.has(name);

@@ -16,6 +16,7 @@ import { PayloadStore } from '../../../../../src/cluster/state/tasks/payloads.js
 import { taskId } from '../../../../../src/model/ids.js';
 import { isReset, type Segment } from '../../../../../src/model/steps/stream.js';
 import { measureSegments } from '../../../../../src/model/steps/stream-size.js';
+import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.js';
 import { Cluster, submit } from '../../../../support/cluster/replicas.js';
 import t from '../../../../support/exact-tap.js';
 import { seededRandom } from '../../../../support/seeded-random.js';
@@ -99,6 +100,67 @@ t.test('live, slow and late readers all end with the latest try of each step', a
     t.equal(measureStored(), getHeader().bytes + (getHeader().stream?.obsoleteBytes ?? 0));
     t.ok(canSalvage());
   }
+});
+
+t.test('a reset leaves exactly the chunks that its step has kept', async (t) => {
+  for (let seed = 1; seed <= (isQuick ? 2 : 8); seed++) {
+    const random = seededRandom(seed);
+    const pick = (count: number): number => random.uint32() % count;
+    const { cluster, getHeader, write, measureStored, createReader, canSalvage } = start();
+    const expected: ChunksByStep = {};
+    const kept: ChunksByStep = {};
+    // One write does not delete a try with several of these chunks, so kept ranges have gaps.
+    const padding = '.'.repeat(40_000);
+
+    for (let round = 0; round < 60; round++) {
+      const name = `step ${pick(2)}`;
+      const action = pick(7);
+      if (action === 0) {
+        cluster.write('a', [], { keptSteps: [name] });
+        if (name in expected) kept[name] = expected[name] as string[];
+      } else if (action === 1) {
+        write({ name, chunks: [] });
+        if (name in kept) expected[name] = kept[name] as string[];
+        else delete expected[name];
+      } else {
+        const segment = { name, chunks: [`"${round}${pick(2) === 0 ? padding : ''}"`] };
+        write(segment);
+        addSegments(expected, [segment]);
+      }
+
+      t.same(createReader().readAll(), expected, `seed ${seed}, round ${round}`);
+      t.equal(measureStored(), getHeader().bytes + (getHeader().stream?.obsoleteBytes ?? 0));
+      t.ok(canSalvage());
+    }
+  }
+});
+
+t.test('chunks that are withdrawn between two kept ranges stay hidden', async (t) => {
+  const { cluster, getHeader, write, createReader } = start();
+  const large = { name: 'step', chunks: [`"${'.'.repeat(40_000)}"`] };
+  const emitAndKeep = (chunk: string): void => {
+    write({ name: 'step', chunks: [chunk] });
+    cluster.write('a', [], { keptSteps: ['step'] });
+  };
+
+  emitAndKeep('1');
+  write(...Array.from({ length: 8 }, () => large));
+  write({ name: 'step', chunks: [] });
+  emitAndKeep('2');
+
+  t.ok(getHeader().stream?.obsoleteBytes, 'they are not deleted yet');
+  t.same(createReader().readAll(), { step: ['1', '2'] });
+});
+
+t.test('under version 10, no chunks are kept', async (t) => {
+  const { cluster, write, createReader } = start();
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = OLDEST_PEER_VERSION;
+
+  write({ name: 'step', chunks: ['1'] });
+  cluster.write('a', [], { keptSteps: ['step'] });
+  write({ name: 'step', chunks: [] });
+  t.same(createReader().readAll(), {});
 });
 
 t.test('a long try is hidden at once, and deleted by the following writes', async (t) => {

@@ -1,0 +1,170 @@
+/** Streams that continue from a checkpoint (docs/guides/streams.md#in-a-loop). */
+import type {
+  CheckpointOptions,
+  Handler,
+  HandlerContext,
+  StepContext,
+} from '../../../../src/index.js';
+import t from '../../../support/exact-tap.js';
+import { start } from '../../../support/sdk/step-cluster.js';
+import { take } from '../../../support/sdk/stream-events.js';
+
+type Emitter = Pick<StepContext, 'emit' | 'attempt'>;
+type Loop = (context: HandlerContext, emitter: Emitter) => Promise<void>;
+
+/** Emits four pages. The first try fails in the middle of the third page. */
+const createLoop =
+  (options?: CheckpointOptions): Loop =>
+  async ({ getCheckpoint, setCheckpoint }, { emit, attempt }) => {
+    for (let page = getCheckpoint<number>('page') ?? 0; page < 4; page++) {
+      emit(page);
+      if (attempt === 1 && page === 2) throw new Error('cut off');
+      await setCheckpoint('page', page + 1, options);
+    }
+  };
+
+const PLACES: Record<string, (loop: Loop) => Handler> = {
+  '(handler)': (loop) => (_, context) => loop(context, context),
+  book: (loop) => (_, context) => context.step('book', (emitter) => loop(context, emitter)),
+};
+
+for (const [step, place] of Object.entries(PLACES)) {
+  const pages = (...numbers: number[]) => numbers.map((page) => `${step}: ${page}`);
+
+  t.test(`${step}: a retry withdraws only the chunks after the checkpoint`, async (t) => {
+    const { client, submit, outcomeAfter } = await start(t);
+    await submit(place(createLoop({ keepChunks: true })));
+    const reader = client.stream('main');
+    t.same(await take(reader, 3), pages(0, 1, 2));
+
+    await outcomeAfter('1m');
+
+    const whole = [...pages(0, 1, 2, 3), 'end succeeded'];
+    t.same(await take(reader), [`reset ${step}`, ...whole]);
+    t.same(await take(client.stream('main')), whole, 'a late reader');
+  });
+
+  t.test(`${step}: with false, a retry withdraws all chunks`, async (t) => {
+    const { client, submit, outcomeAfter } = await start(t);
+    await submit(place(createLoop({ keepChunks: false })));
+    await outcomeAfter('1m');
+
+    t.same(await take(client.stream('main')), [...pages(2, 3), 'end succeeded']);
+  });
+
+  t.test(`${step}: a missing option fails the task, and the repair loses no page`, async (t) => {
+    const { client, submit, outcomeAfter } = await start(t);
+    let loop = createLoop();
+    await submit(place((...values) => loop(...values)));
+    t.equal(await outcomeAfter('1m'), 'invalidStep');
+    t.match((await client.getTask('main')).result?.error, /checkpoint 'page'.*keepChunks: true/);
+
+    loop = createLoop({ keepChunks: true });
+    await client.retry('main');
+    await outcomeAfter('1m');
+    t.same(await take(client.stream('main')), [...pages(0, 1, 2, 3), 'end succeeded']);
+  });
+
+  t.test(`${step}: catching that error moves no checkpoint`, async (t) => {
+    const { client, submit, outcomeAfter } = await start(t);
+    await submit(
+      place(async ({ setCheckpoint }, { emit }) => {
+        for (const page of [0, 1, 2]) {
+          try {
+            emit(page);
+          } catch {}
+          await setCheckpoint('page', page + 1).catch(() => {});
+        }
+      }),
+    );
+
+    t.equal(await outcomeAfter('1m'), 'invalidStep');
+    const values = (await client.listCheckpoints('main')).filter(({ kind }) => kind === 'value');
+    t.match(values, [{ value: 1 }]);
+  });
+}
+
+t.test('the missing option undoes nothing, and stores no half of a step', async (t) => {
+  const { client, log, effect, submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step, setCheckpoint }) => {
+    await step('charge', effect('charge'), { undo: effect('refund') });
+    await step('book', async ({ emit }) => {
+      emit(0);
+      await setCheckpoint('page', 1);
+      await (async () => emit(1))().catch(() => {});
+    });
+  });
+
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
+  t.same([log, (await client.getTask('main')).undo], [['charge'], 'outstanding']);
+  const steps = (await client.listCheckpoints('main')).filter(({ kind }) => kind === 'step');
+  t.same(
+    steps.map(({ name }) => name),
+    ['charge'],
+  );
+});
+
+const HARMLESS: Record<string, Handler> = {
+  'before all chunks': (_, { emit, setCheckpoint }) => setCheckpoint('a', 1).then(() => emit(1)),
+  'after all chunks': (_, { emit, setCheckpoint }) => {
+    emit(1);
+    return setCheckpoint('a', 1);
+  },
+  'right after one that keeps the chunks': async (_, { emit, setCheckpoint }) => {
+    emit(1);
+    await Promise.all([setCheckpoint('a', 1, { keepChunks: true }), setCheckpoint('b', 1)]);
+    emit(2);
+  },
+  'in a parallel step': async (_, { step, setCheckpoint }) => {
+    const saved = step('save', () => Promise.resolve().then(() => setCheckpoint('a', 1)));
+    await step('speak', async ({ emit }) => {
+      emit(1);
+      await saved;
+      emit(2);
+    });
+  },
+};
+for (const [place, main] of Object.entries(HARMLESS))
+  t.test(`a checkpoint ${place} needs no option`, async (t) => {
+    const { client, submit, outcomeAfter } = await start(t);
+    await submit(main);
+    await outcomeAfter('1m');
+    t.equal((await client.getTask('main')).state, 'succeeded');
+  });
+
+t.test('a retry that has nothing to withdraw does not disturb readers', async (t) => {
+  const { client, submit, outcomeAfter } = await start(t);
+  await submit(async (_, { emit, attempt, setCheckpoint }) => {
+    emit(attempt);
+    // The value never changes, so only the chunks make this write necessary.
+    await setCheckpoint('hasBegun', true, { keepChunks: true });
+    if (attempt < 3) throw new Error('cut off');
+  });
+  const reader = client.stream('main');
+  await take(reader, 1);
+  await outcomeAfter('1m');
+
+  t.same(await take(reader), ['(handler): 2', '(handler): 3', 'end succeeded']);
+});
+
+t.test('a fresh retry drops the kept chunks together with the checkpoint', async (t) => {
+  const { client, submit, outcomeAfter } = await start(t);
+  const loop = createLoop({ keepChunks: true });
+  await submit((_, context) => loop(context, context), { maxAttempts: 1 });
+  await outcomeAfter('1m');
+
+  await client.retry('main', { fresh: true });
+  await outcomeAfter('1m');
+  t.same(await take(client.stream('main')), [
+    ...[0, 1, 2].map((page) => `(handler): ${page}`),
+    'end failed',
+  ]);
+});
+
+t.test('a wrong option fails the task', async (t) => {
+  for (const options of [{ keepChunk: true }, { keepChunks: 'false' }]) {
+    const { submit, outcomeAfter } = await start(t);
+    await submit((_, { setCheckpoint }) => setCheckpoint('a', 1, options as never));
+    t.equal(await outcomeAfter('1m'), 'invalidStep');
+  }
+});

@@ -67,7 +67,7 @@ const handlers = defineHandlers({
   /** Passes an irreversible step, declares another undo, and waits. */
   async order(_: null, { step, waitForSignal }) {
     await step('charge', () => 7, { undo: () => {} });
-    await step('ship', () => 'parcel', { irreversible: true });
+    await step('ship', () => 'parcel', { irreversible: true, undo: () => {} });
     await step('insure', () => 'policy', { undo: () => {} });
     await waitForSignal('delivered');
   },

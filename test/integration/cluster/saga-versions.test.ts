@@ -3,7 +3,7 @@ import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js'
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import { taskId } from '../../../src/model/ids.js';
-import { OLDEST_DATA_VERSION } from '../../../src/model/versions.js';
+import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../src/model/versions.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { submit } from '../../support/cluster/replicas.js';
 import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
@@ -38,6 +38,10 @@ const afterAllowedFailure = (cluster: RetryStory) =>
 
 /** The undoing of `a` is outstanding, and its dependency has been deleted. */
 function afterLostDependency(cluster: RetryStory): RetryStory {
+  // Since version 11, the dependency is kept.
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    if (state.version.number > OLDEST_PEER_VERSION.number) state.version = OLDEST_PEER_VERSION;
+
   cluster.start('first').end('first', 'succeeded');
   cluster.accepts(add(job('a', {}, 'first')));
   cluster.run('a').append('a', UNDOABLE).end('a', 'failed').run('a').end('a', 'failed');

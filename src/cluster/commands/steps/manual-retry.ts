@@ -32,6 +32,7 @@ import {
   withChild,
   withdrawStep,
 } from './aborted-steps.js';
+import { describeForcedChild, needsOwnRetry } from './forced-cancels.js';
 import { deliver, openWait } from './waits.js';
 
 interface StoredError extends HistoryEntry {
@@ -129,7 +130,7 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
   // The retry must not run the task or its other children beside a child that is undone.
   const wasCancelled = state === 'cancelled' || cancelIndex !== undefined;
   const undone = listUndoneChildren(context, header, listReopenedChildren(context, task)).filter(
-    (child) => wasCancelled || hasUndoBegun(child),
+    (child) => wasCancelled || hasUndoBegun(child) || needsOwnRetry(context.state, child),
   );
   const obstacle = findChildObstacle(context, undone, depth);
   if (obstacle !== null) return obstacle;
@@ -166,6 +167,8 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
 
 function findChildObstacle(reader: Reader, children: Task[], depth: number): RetryRefusal | null {
   for (const child of children) {
+    if (needsOwnRetry(reader.state, child)) return describeForcedChild(child);
+
     const obstacle = findRetryObstacle(reader, child, depth + 1);
     if (obstacle !== null) return `its child ${child.id} must be retried first, and ${obstacle}`;
   }
@@ -194,7 +197,11 @@ export function noteUndoneChild(context: ApplyContext, child: Task): void {
   const header = parent?.status.history;
   if (!parent || !header) return;
 
-  if (staysStopped(context, child) || findRetryObstacle(context, child) !== null)
+  const isObstacle =
+    staysStopped(context, child) ||
+    needsOwnRetry(context.state, child) ||
+    findRetryObstacle(context, child) !== null;
+  if (isObstacle)
     changeHeader(context, parent, { undoneChildren: withChild(header.undoneChildren, child) });
 }
 

@@ -30,6 +30,7 @@ import { hasRule } from '../../../model/versions.js';
 import { isComplete, workflowOf } from '../../../model/workflow.js';
 import { sortedStrings } from '../../codec/json.js';
 import { holdsTask } from '../../codec/records.js';
+import { findUndoDependencies } from '../../queries/steps/undo-dependencies.js';
 import type { Reader } from '../../queries/workflows/workflows.js';
 import { getEventQueues } from '../../state/events/recorder.js';
 import { isKeptByHalt, removeHalt } from '../../state/queues/ordered-groups.js';
@@ -268,6 +269,7 @@ export class Needs {
   readonly #deletedRootId: TaskId | null;
   /** Caches `#findNeededWorkflow`. Null means that the workflow no longer needs its members. */
   readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
+  #undoDependencies: ReadonlySet<TaskId> | null = null;
 
   /**
    * With `keepsInputs`, members keep their input if a retry of their workflow could run them. With
@@ -305,7 +307,8 @@ export class Needs {
 
   isDependency(id: TaskId): boolean {
     const { targets } = this.#context.state.graph;
-    return targets.size > 0 && targets.has(id);
+    this.#undoDependencies ??= findUndoDependencies(this.#context);
+    return (targets.size > 0 && targets.has(id)) || this.#undoDependencies.has(id);
   }
 
   /**
@@ -360,7 +363,7 @@ export class Needs {
     const isDeleted = slot !== null && (slot.isDeleted || this.#isBeingDeleted(id));
     const mayStillRun = !isDeleted && !isComplete(task);
     const isNeeded =
-      mayStillRun || state.graph.targets.has(id) || this.#isNeededByOwner(task) || parent !== null;
+      mayStillRun || this.isDependency(id) || this.#isNeededByOwner(task) || parent !== null;
     const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;
     return isNeeded ? { since: task.submitted.revision, rerunsSuccesses } : null;
   }

@@ -30,6 +30,7 @@ import { isOverdue, nextDeadline } from '../../state/tasks/deadlines.js';
 import { scopedKey } from '../../state/tasks/unique-keys.js';
 import { checkTaskSpace } from '../../state/usage.js';
 import { findOwnHalt, waitsForRetry } from '../queues/ordered-groups.js';
+import { findForcedDescendant } from '../steps/forced-descendants.js';
 import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.js';
 import { getSearchCost } from '../workflows/end-tasks.js';
 
@@ -103,7 +104,9 @@ export function checkTaskItself(
   if (onlyUndoes(finished, choices)) return null;
 
   // Unless the retry is `fresh`, the stored steps are replayed, and may lead to the same end again.
-  const obstacle = fresh ? null : findRetryObstacle(context, finished);
+  const obstacle = fresh
+    ? null
+    : (findRetryObstacle(context, finished) ?? findForcedDescendant(context, finished));
   if (obstacle !== null) return rejected(id, obstacle);
 
   const retried = withStatus(withCorrection(state, finished), {

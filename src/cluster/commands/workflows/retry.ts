@@ -21,6 +21,7 @@ import { dequeue } from '../../state/queues/waiting-tasks.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { changeLinks, changeTask, findEnded } from '../../state/tasks/change.js';
 import type { GraphNode, WorkflowEntry } from '../../state/workflows/graph-node.js';
+import { needsOwnRetry } from '../steps/forced-cancels.js';
 import { dropHistory } from '../steps/manual-retry.js';
 import { requeue } from '../tasks/create.js';
 import { cancelChildren } from '../tasks/finish.js';
@@ -216,6 +217,7 @@ function tryToReopen(context: ApplyContext, member: Task, visit: Visit, cost: Co
   const { workflowId, retry, dependencies, isOutdated } = visit;
   const choices = { fresh: isOutdated, abortedSteps: retry.abortedSteps };
   cost.units += WORK_PER_RETRY;
+  if (needsOwnRetry(context.state, member)) return false;
   if (checkRetry(context, member, cost, choices) !== null) return false;
 
   // If a dependency outside the workflow has failed, `retriedSeq` gives the user some time to retry

@@ -66,6 +66,8 @@ export interface FinishedTasks {
   readonly heldMembers: Map<string, number>;
   /** For each queue, the number of its jobs whose undoing is outstanding. */
   readonly outstandingUndos: Map<string, number>;
+  /** Those jobs by id. Each value is a new object, by which a reader can cache facts about the job. */
+  readonly owingUndo: Map<TaskId, object>;
   /** One for each pack, oldest first. `emptyHeads` of them belong to deleted packs. */
   heads: PackSummary[];
   emptyHeads: number;
@@ -191,6 +193,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   internal: new Map(),
   heldMembers: new Map(),
   outstandingUndos: new Map(),
+  owingUndo: new Map(),
   heads: [],
   emptyHeads: 0,
   headBytes: 0,
@@ -290,7 +293,7 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
 
 /** Adds a slot to the index and the counts, or removes it. */
 function countSlot(
-  { index, byQueue, internal, heldMembers, outstandingUndos }: FinishedTasks,
+  { index, byQueue, internal, heldMembers, outstandingUndos, owingUndo }: FinishedTasks,
   { first, ids, states, kinds, queues, heldUntil }: FinishedHeader,
   offset: number,
   sign: 1 | -1,
@@ -312,7 +315,11 @@ function countSlot(
 
   const kind = kinds[offset] as TaskKind;
   const queue = toSchedulingQueue(kind, queues[offset] as string);
-  if (kind === 'job' && heldUntil[offset] === UNTIL_UNDONE) addToSum(outstandingUndos, queue, sign);
+  if (kind === 'job' && heldUntil[offset] === UNTIL_UNDONE) {
+    addToSum(outstandingUndos, queue, sign);
+    if (sign === 1) owingUndo.set(id, {});
+    else owingUndo.delete(id);
+  }
 
   const table = kind === 'job' ? byQueue : internal;
   const counts = getOrCreate(table, queue, () => ({ succeeded: 0, failed: 0, cancelled: 0 }));

@@ -7,7 +7,8 @@ import { openFleet } from '../../../support/probation/fleet.js';
 import { raise, START } from '../../../support/sdk/step-cluster.js';
 import { refuse, startSaga } from './saga-cluster.js';
 
-const IRREVERSIBLE = { irreversible: true };
+const WITHOUT_UNDO = { irreversible: true };
+const IRREVERSIBLE = { ...WITHOUT_UNDO, undo: () => {} };
 
 for (const cause of ['cancel', 'deadline'] as const) {
   const ending = cause === 'cancel' ? 'cancelled' : 'failed';
@@ -148,12 +149,12 @@ t.test('a parallel step keeps its retries if the step succeeds after a failure',
 t.test('a parent is undone after its child has shipped, unless it says otherwise', async (t) => {
   const { cluster, client, log, submit, stateAfter } = await startSaga(t);
   await submit(async (role, { step, runChildren, nonCancellable }) => {
-    if (role === 'child') return step('ship', () => cluster.sleep('10s'), IRREVERSIBLE);
+    if (role === 'child') return step('ship', () => cluster.sleep('10s'), WITHOUT_UNDO);
 
     const undo = (started: readonly unknown[]) => log.push([role, started.length]);
     const ship = () => runChildren('parcels', [{ name: 'main', input: 'child' }], { undo });
     if (role !== 'protected') return ship();
-    return nonCancellable(() => ship().then(() => step('shipped', () => {}, IRREVERSIBLE)));
+    return nonCancellable(() => ship().then(() => step('shipped', () => {}, WITHOUT_UNDO)));
   });
   await client.submit('main', 'protected', { id: 'protected' });
 
@@ -162,6 +163,120 @@ t.test('a parent is undone after its child has shipped, unless it says otherwise
   t.same(await stateAfter('1m'), ['cancelled', 'done']);
   t.same(await stateAfter('1m', 'protected'), ['cancelled', undefined]);
   t.same(log, [[null, 1]]);
+});
+
+const ship = ({ step }: HandlerContext, log: unknown[], options: object) =>
+  step('ship', () => log.push('ship'), options);
+
+type Story = Awaited<ReturnType<typeof startSaga>>;
+type Order = (context: HandlerContext, story: Story, options: object) => Promise<unknown>;
+
+const ORDERS: Record<string, Order> = {
+  'after a step with an undo': (context, { work, log }, options) =>
+    work(context, 'charge').then(() => ship(context, log, options)),
+  'in front of a parallel step with an undo': (context, { work, log }, options) =>
+    Promise.all([ship(context, log, options), work(context, 'charge')]),
+  'inside nonCancellable': (context, { work, log }, options) =>
+    context.nonCancellable(() => work(context, 'charge').then(() => ship(context, log, options))),
+  'inside a catch': (context, { work, log }, options) =>
+    work(context, 'charge').then(() => ship(context, log, options).catch(refuse)),
+  'after protected children': async (context, { work, log }, options) => {
+    await work(context, 'charge');
+    await context.nonCancellable(() => context.runChildren('pack', [{ name: 'echo' }]));
+    await ship(context, log, options);
+  },
+};
+for (const [place, order] of Object.entries(ORDERS))
+  t.test(`the step needs an undo ${place}, and a retry continues the task`, async (t) => {
+    const story = await startSaga(t);
+    const { client, log, submit, stateAfter, getError } = story;
+    let options = WITHOUT_UNDO;
+    await submit((_, context) => order(context, story, options));
+
+    t.same(await stateAfter('1m').then(([state]) => state), 'failed');
+    t.match(await getError(), /step 'ship' was not begun.*'charge' would still be undone/);
+    t.notOk(log.includes('ship') || log.includes('-charge'));
+
+    options = IRREVERSIBLE;
+    await client.retry('main');
+    t.same(await stateAfter('1m'), ['succeeded', undefined]);
+    t.same(log.toSorted(), ['charge', 'ship']);
+  });
+
+t.test('with an empty undo, a declined card releases the seat', async (t) => {
+  const { log, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await work(context, 'hold');
+    await context.step('charge', refuse, IRREVERSIBLE);
+  });
+
+  t.same(
+    [await stateAfter('1m'), log],
+    [
+      ['failed', 'done'],
+      ['hold', '-hold'],
+    ],
+  );
+});
+
+t.test('the step needs no undo once another irreversible step has closed the undos', async (t) => {
+  const { log, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await ship(context, log, IRREVERSIBLE);
+    await context.step('invoice', refuse, WITHOUT_UNDO);
+  });
+
+  t.same(
+    [await stateAfter('1m'), log],
+    [
+      ['failed', undefined],
+      ['charge', 'ship'],
+    ],
+  );
+});
+
+t.test('a step that is taken for the empty step refunds nothing if it fails', async (t) => {
+  const { client, log, submit, work, undo, stateAfter, getError } = await startSaga(t);
+  let options: object = WITHOUT_UNDO;
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await context.nonCancellable(async () => {
+      await context.runChildren('pack', [{ name: 'echo' }]);
+      await context.step('ship', raise(new Error('timeout')), options);
+    });
+  });
+
+  t.same([await stateAfter('1h'), log], [['failed', 'outstanding'], ['charge']]);
+  t.match(await getError(), containing('may have had its effect'));
+
+  options = { ...WITHOUT_UNDO, undo: undo('ship') };
+  await client.retry('main');
+  t.same(
+    [await stateAfter('1m'), log],
+    [
+      ['failed', 'done'],
+      ['charge', '-ship', '-charge'],
+    ],
+  );
+});
+
+t.test('a step that a deploy makes irreversible after a try refunds nothing', async (t) => {
+  const { client, log, submit, work, stateAfter } = await startSaga(t);
+  let options = {};
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await context.step('ship', raise(new Error('timeout')), {
+      ...options,
+      backoff: { delay: '1h' },
+    });
+  });
+  await stateAfter('1m');
+
+  options = WITHOUT_UNDO;
+  await stateAfter('70m');
+  await client.cancel('main');
+  t.same([await stateAfter('1h'), log], [['failed', 'outstanding'], ['charge']]);
 });
 
 t.test('the option must be a boolean', async (t) => {

@@ -629,3 +629,74 @@ t.test("the type of an undo's argument follows its step", async (t) => {
   ];
   t.type(check, 'function');
 });
+
+for (const cancelled of ['child', 'parent'] as const)
+  t.test(
+    `a parent's retry leaves its child alone after a forced cancel of the ${cancelled}`,
+    async (t) => {
+      const { client, log, submit, work, stateAfter } = await startSaga(t);
+      let childId = '';
+      await submit(
+        async (depth, context) => {
+          if (depth < 2) return context.runChildren('order', [{ name: 'main', input: depth + 1 }]);
+          childId = context.taskId;
+          await work(context, 'charge');
+          await context.sleep('pack', '1h');
+          return work(context, 'ship');
+        },
+        {},
+        0,
+      );
+      await stateAfter('1m');
+      await client.cancel(cancelled === 'child' ? childId : 'main', { force: true });
+      await stateAfter('2h');
+
+      const advice = `${childId} was cancelled by force. To undo it: quorate cancel ${childId}`;
+      await t.rejects(client.retry('main'), { code: 'retryRejected', message: containing(advice) });
+      for (const state of ['failed', 'cancelled'] as const) await client.retryTasks({ state });
+      await stateAfter('2h');
+      t.same(log, ['charge']);
+
+      await client.retry(childId);
+      await stateAfter('1m');
+      await client.retry('main');
+      t.same(
+        [await stateAfter('1m'), log],
+        [
+          ['succeeded', undefined],
+          ['charge', 'ship'],
+        ],
+      );
+    },
+  );
+
+for (const shape of ['task', 'workflow', 'element'] as const)
+  t.test(`an outstanding undoing keeps the results that it needs (${shape})`, async (t) => {
+    const { cluster, client, log, broken, deploy, work, stateAfter } = await startSaga(t);
+    broken.add('charge 7');
+    await deploy(async (_, context) => {
+      const [price] = await context.results();
+      await work(context, `charge ${price?.value}`).then(refuse);
+    });
+    const oneElement = { array: { from: 0, to: 0 } };
+    await client.submit('echo', 7, { id: 'price', ...(shape === 'workflow' && oneElement) });
+    const options = { id: 'main', dependsOn: ['price'], ...(shape === 'element' && oneElement) };
+    await client.submit('main', null, options);
+    const id = shape === 'element' ? 'main:0' : 'main';
+    t.same(await stateAfter('30d', id), ['failed', 'outstanding']);
+    await t.rejects(client.getTask('price'), { code: 'taskNotFound' });
+
+    broken.clear();
+    await client.retry(id);
+    t.same(
+      [await stateAfter('1m', id), log],
+      [
+        ['failed', 'done'],
+        ['charge 7', '-charge 7'],
+      ],
+    );
+
+    await client.deleteTask('main');
+    await cluster.advance('1d');
+    t.match(await client.submit('echo', 8, { id: 'price' }), { existing: false }, 'it is gone now');
+  });

@@ -14,6 +14,7 @@ import {
   findWorkflowToCheck,
   type WorkflowToCheck,
 } from '../../../../cluster/commands/steps/abandoned-children.js';
+import { adviseAfterForce, wasForced } from '../../../../cluster/commands/steps/forced-cancels.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import {
   checkTaskItself,
@@ -147,13 +148,10 @@ function findOwnRefusal(
 }
 
 /** Without this check, a bulk retry would ship an order that somebody has cancelled by force. */
-function checkForcedCancel({ id, status }: Task) {
-  const undo = status.history?.undo;
-  if (undo?.phase !== 'declared' || !undo.isForced) return null;
-  return rejected(
-    id,
-    `it was cancelled by force, so a bulk retry leaves it out. To undo it: quorate cancel ${id}. To continue it: quorate retry ${id}`,
-  );
+function checkForcedCancel(task: Task) {
+  if (!wasForced(task)) return null;
+  const reason = 'it was cancelled by force, so a bulk retry leaves it out';
+  return rejected(task.id, `${reason}. ${adviseAfterForce(task)}`);
 }
 
 /** Returns why a task must be left out, or null. */

@@ -89,8 +89,8 @@ export interface Call {
   readonly answer: Promise<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
-  /** The option `undo` of a step or of children (undos.ts). */
-  readonly undo?: ((value: never, context: UndoContext) => unknown) | undefined;
+  /** The option `undo` of a step or of children (undos.ts), or the one from irreversible.ts. */
+  undo?: ((value: never, context: UndoContext) => unknown) | undefined;
   /** The children have the option `results: false`. */
   omitsResults?: boolean;
   /** Null unless the call is a step. */

@@ -23,6 +23,13 @@ import type { StartedChild, StepContext, UndoContext } from '../../../../protoco
 import type { Timer } from '../../../../shared/clock.js';
 import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.js';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
+import {
+  findOpenUndo,
+  lacksOwnUndo,
+  mayRunWithoutUndo,
+  stopUndoing,
+  toMissingUndoError,
+} from './irreversible.js';
 import type { SharedRun } from './phase.js';
 import { IS_PARALLEL, type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
@@ -106,12 +113,24 @@ export class Undos {
    * understand the step. Returns whether the call may begin.
    */
   declareIrreversible(call: Call): boolean {
+    if (lacksOwnUndo(call, this.#host.assignment) && !this.#admitWithoutUndo(call)) return false;
     if (!call.step?.isIrreversible || this.#replay.hasIrreversibleStep) return true;
 
     if (!this.#host.assignment.allowsIrreversible) this.#run.abort(toUpgradeError(call));
     else if (!this.#isIrreversibleDeclared) this.#run.writer.append(call, { kind: 'irreversible' });
     this.#isIrreversibleDeclared = true;
     return false;
+  }
+
+  /** Returns false if the irreversible step is refused, which fails the task. */
+  #admitWithoutUndo(call: Call): boolean {
+    const openUndo = findOpenUndo(this.#replay, this.#run.open.values());
+    if (openUndo === undefined) return true;
+
+    const mayRun = mayRunWithoutUndo(call, this.#replay);
+    if (mayRun) call.undo = stopUndoing;
+    else this.#run.abort(toMissingUndoError(call, openUndo));
+    return mayRun;
   }
 
   /** Appends the call's `undoable` entry if that is needed. Returns whether the call may begin. */
@@ -130,6 +149,8 @@ export class Undos {
   /** The handler has made a valid call. */
   onCall(call: Call): void {
     this.#unreachedKeys.delete(call.key);
+    if (lacksOwnUndo(call, this.#host.assignment) && this.#replay.undoable.has(call.name))
+      call.undo = stopUndoing;
     if (call.undo === undefined) return;
     // A deploy may have added the `undo` to a step that has begun already.
     if (this.#replay.calls.has(call.key)) this.declare(call);

@@ -1,0 +1,50 @@
+/*
+ * Suppose that a handler charges a card in a step with an `undo`, and then ships the order in an
+ * irreversible step. If the shipping times out, the parcel may have left, and only the author knows
+ * whether the refund may run. So while other undos are open, an irreversible step needs an `undo` of
+ * its own, which may be empty. Without one, the step is refused before it runs.
+ *
+ * Two such steps still run: a step that may be the empty step after protected children
+ * (docs/reference/step-rules.md#limitations-of-undoing), and a step that has had a try already. They
+ * get an `undo` that fails, so that their failure leaves the undoing outstanding.
+ */
+import { hasTaskRule } from '../../../../model/steps/task-rules.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import { codedError, NonRetryableError } from '../../errors.js';
+import type { Call } from './calls.js';
+import type { Replay } from './replay.js';
+
+const ADVICE =
+  'Give the step an undo that throws if the step has had its effect. If a failure of the step never has an effect, write undo: () => {}. Then retry the task';
+
+export const lacksOwnUndo = ({ step, undo }: Call, assignment: Assignment): boolean =>
+  step?.isIrreversible === true &&
+  undo === undefined &&
+  hasTaskRule(assignment, 'undoOfIrreversibleSteps');
+
+/** The name of a step or of children that a failure would now undo, or undefined. */
+export function findOpenUndo(replay: Replay, open: Iterable<Call>): string | undefined {
+  for (const name of replay.undoable.keys()) return name;
+
+  // A parallel call may not have stored its `undoable` entry yet.
+  return [...open].find(({ name, undo }) => undo !== undefined && !replay.isKept(name))?.name;
+}
+
+export function mayRunWithoutUndo({ key, isCancellable }: Call, { calls }: Replay): boolean {
+  const hasProtectedChildren = (): boolean =>
+    [...calls.values()].some(({ kind, nonCancellable }) => kind === 'children' && nonCancellable);
+  return calls.has(key) || (!isCancellable && hasProtectedChildren());
+}
+
+export function stopUndoing(): never {
+  throw new NonRetryableError(
+    `the step is irreversible, and may have had its effect although it has not succeeded. ${ADVICE}`,
+  );
+}
+
+/** The code `invalidStep` lets the task fail without being undone, so that a retry can continue it. */
+export const toMissingUndoError = ({ name }: Call, openUndo: string): Error =>
+  codedError(
+    'invalidStep',
+    `step '${name}' was not begun, because it is irreversible and has no undo. If it failed after having its effect, '${openUndo}' would still be undone. ${ADVICE}`,
+  );

@@ -1,0 +1,110 @@
+/** Large results, kept chunks and irreversible steps, across an upgrade and a change of the leader. */
+import type { Handler, HandlerContext } from '../../../../src/index.js';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
+import t from '../../../support/exact-tap.js';
+import { type Fleet, openFleet } from '../../../support/probation/fleet.js';
+
+const page: Handler = () => 'x'.repeat(1_000_000);
+const PAGES = Array.from({ length: 34 }, () => ({ name: 'page' }));
+
+/** Each program, followed by the code with which it fails under the new rules. */
+const PROGRAMS: Record<string, [(context: HandlerContext) => Promise<unknown>, string]> = {
+  'collects large results': [({ runChildren }) => runChildren('pages', PAGES), 'resultsTooLarge'],
+  'emits around a checkpoint': [
+    ({ step, setCheckpoint }) =>
+      step('speak', async ({ emit }) => {
+        emit(1);
+        await setCheckpoint('page', 1);
+        emit(2);
+      }),
+    'invalidStep',
+  ],
+  'ships without an undo': [
+    ({ step }) => step('ship', () => {}, { irreversible: true }),
+    'invalidStep',
+  ],
+};
+
+for (const [what, [program, code]] of Object.entries(PROGRAMS))
+  t.test(`a running task that ${what} keeps the old rule`, async (t) => {
+    const order: Handler = async (_, context) => {
+      await context.step('charge', () => {}, { undo: () => {} });
+      await context.sleep('pack', '10s');
+      await program(context);
+    };
+    const fleet = await openFleet(t, { v1: { order, page } });
+    const { state } = fleet.cluster;
+    const { version } = state;
+
+    state.version = OLDEST_PEER_VERSION;
+    const oldId = await fleet.submit('order');
+    await fleet.elapse(2000);
+    state.version = version;
+    const newId = await fleet.submit('order');
+    await fleet.elapse(30_000);
+
+    t.equal((await fleet.getTask(oldId)).state, 'succeeded');
+    const { undo, result } = await fleet.getTask(newId);
+    t.same([result?.errors[0]?.code, undo], [code, 'outstanding']);
+  });
+
+/** Reads on from `cursor`, as a reader does that keeps one list of chunks. */
+async function follow(fleet: Fleet, id: string, reader: { cursor?: string; chunks: unknown[] }) {
+  const query = reader.cursor === undefined ? {} : { cursor: reader.cursor };
+  const page = await fleet.cluster.call('getStream', { params: { id }, query });
+  if (page.isRestarted) reader.chunks = [];
+  for (const { type, values } of page.items)
+    reader.chunks = type === 'reset' ? [] : [...reader.chunks, ...values];
+  reader.cursor = page.cursor;
+  return page.task?.state;
+}
+
+t.test('readers get each page once, although tries fail and leaders die', async (t) => {
+  let failovers = 0;
+  const translate: Handler = async (_, { emit, attempt, getCheckpoint, setCheckpoint }) => {
+    for (let page = getCheckpoint<number>('page') ?? 0; page < 12; page++) {
+      emit(page);
+      await fleet.sleep(700);
+      if (attempt < 3 && page === 4 * attempt) throw new Error('cut off');
+      await setCheckpoint('page', page + 1, { keepChunks: true });
+    }
+  };
+  const fleet = await openFleet(t, { v1: { translate } }, { managers: 3 });
+  const id = await fleet.submit('translate');
+
+  const live = { chunks: [] };
+  while ((await follow(fleet, id, live)) === undefined) {
+    await fleet.elapse(600);
+    await fleet.failOver();
+    failovers++;
+  }
+
+  const late = { chunks: [] };
+  t.equal(await follow(fleet, id, late), 'succeeded');
+  const pages = Array.from({ length: 12 }, (_, page) => page);
+  t.same([live.chunks, late.chunks], [pages, pages]);
+  t.ok(failovers > 2);
+});
+
+t.test('a step streams the results of children while the leader changes', async (t) => {
+  let readCount = 0;
+  const sum: Handler = async (_, { step, runChildren, streamResults }) => {
+    await runChildren('pages', PAGES, { results: false });
+    return step('sum', async () => {
+      const ids = new Set<string>();
+      for await (const { id } of streamResults('pages')) {
+        ids.add(id);
+        readCount++;
+        await fleet.sleep(300);
+      }
+      return ids.size;
+    });
+  };
+  const fleet = await openFleet(t, { v1: { sum, page } }, { managers: 3 });
+  const id = await fleet.submit('sum');
+
+  await fleet.until(() => readCount > 2);
+  await fleet.failOver();
+  await fleet.elapse(30_000);
+  t.same([(await fleet.getTask(id)).state, readCount], ['succeeded', PAGES.length]);
+});

@@ -31,13 +31,16 @@ const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
  */
 export class SecretMask {
   /** The texts to mask, longest first, as latin1 with one character per byte. */
-  readonly #maskedTexts: readonly string[];
+  readonly maskedTexts: readonly string[];
   /** The texts that data must not contain, each with the name of its secret. */
   readonly #forbidden = new Map<string, string>();
 
   /** The new mask also hides the texts of `outer`, but allows them in data. */
-  constructor(secrets: AttemptResources['secrets'], outer: SecretMask | null = null) {
-    const maskedTexts = new Set(outer === null ? [] : outer.#maskedTexts);
+  constructor(
+    secrets: AttemptResources['secrets'],
+    outer: Pick<SecretMask, 'maskedTexts'> | null = null,
+  ) {
+    const maskedTexts = new Set(outer === null ? [] : outer.maskedTexts);
     for (const [name, value] of Object.entries(secrets)) {
       const lines = listContentLines(value);
       const parts = listConfidentialParts(name, value, lines);
@@ -59,7 +62,7 @@ export class SecretMask {
       }
     }
 
-    this.#maskedTexts = [...maskedTexts].sort((a, b) => b.length - a.length);
+    this.maskedTexts = [...maskedTexts].sort((a, b) => b.length - a.length);
   }
 
   /** The texts for which `findLeak` searches. */
@@ -68,7 +71,7 @@ export class SecretMask {
   }
 
   get isEmpty(): boolean {
-    return this.#maskedTexts.length === 0;
+    return this.maskedTexts.length === 0;
   }
 
   /**
@@ -125,16 +128,25 @@ export class SecretMask {
     return { error: error === null ? null : this.text(error), errors: errors.map(mask) };
   }
 
-  /** A parent task compares the fields of its child's error, so short secrets stay there. */
+  /** Masks a field of an error. Programs compare such fields, so short secrets stay there. */
+  field(text: string): string {
+    return this.#hasUniqueText(text) ? this.text(text) : text;
+  }
+
+  #hasUniqueText(text: string): boolean {
+    if (this.isEmpty) return false;
+    const latin1 = toLatin1(text);
+    return this.maskedTexts.some(
+      (secret) => secret.length >= MIN_UNIQUE_LENGTH && latin1.includes(secret),
+    );
+  }
+
   #maskDetails(json: string): string {
-    const uniqueTexts = this.#maskedTexts.filter(({ length }) => length >= MIN_UNIQUE_LENGTH);
-    const hasSecret = (text: string): boolean =>
-      uniqueTexts.some((secret) => toLatin1(text).includes(secret));
-    if (!hasSecret(json)) return json;
+    if (!this.#hasUniqueText(json)) return json;
 
     try {
       return JSON.stringify(JSON.parse(json), (_, value) =>
-        typeof value === 'string' && hasSecret(value) ? this.text(value) : value,
+        typeof value === 'string' ? this.field(value) : value,
       );
     } catch {
       // Details that are not JSON are of no use to the parent.
@@ -156,7 +168,7 @@ export class SecretMask {
 
   /** Returns a filter that masks one stream of bytes. */
   stream(): MaskedStream {
-    return new MaskedStream(this.#maskedTexts);
+    return new MaskedStream(this.maskedTexts);
   }
 }
 

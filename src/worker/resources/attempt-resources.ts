@@ -37,6 +37,8 @@ export interface AttemptResources {
    * application are listed by their ids. Only the attempt may see these values.
    */
   readonly secrets: { readonly [name: string]: string };
+  /** For a handler: the texts that hide the secrets of the service in which its worker runs. */
+  readonly serviceMask?: { readonly maskedTexts: readonly string[] };
   /**
    * The contents of the attempt's secret files, by target. For an adopted attempt, these are the
    * files that an earlier process of the worker gave to it.

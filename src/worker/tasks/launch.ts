@@ -25,7 +25,7 @@ import type { Volumes } from '../volumes/volumes.js';
 import type { Attempt } from './attempt.js';
 import type { TaskLogs } from './logs.js';
 import { fetchResults } from './results.js';
-import { type HistoryOptions, maskErrors, RemoteHistory } from './step-history.js';
+import { type HistoryOptions, RemoteHistory } from './step-history.js';
 
 /** The executor for each type of `run`. */
 export interface Executors {
@@ -38,6 +38,8 @@ export interface Executors {
 }
 
 export interface LaunchOptions extends HistoryOptions {
+  /** Hides the secrets of the service in which this worker runs. Null if there are none. */
+  readonly serviceMask: SecretMask | null;
   readonly executors: Executors;
   readonly logs: TaskLogs;
   /** Returns null if this worker has no secrets. */
@@ -126,8 +128,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
       resultRequests === null
         ? undefined
         : (cursor) => fetchResults(resultSource(), assignment, cursor, resultRequests.signal),
-    resume: (resumedId, resumedEpoch, write) =>
-      void outbox.write(resumedId, resumedEpoch, maskErrors(write, options)),
+    resume: (resumedId, resumedEpoch, write) => void outbox.write(resumedId, resumedEpoch, write),
     openHistory: () => openHistory(attempt, options),
   };
 }
@@ -175,13 +176,18 @@ function execute(
  * already has the values. Returns a failure if a secret is missing, otherwise null.
  */
 function attachSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome | null {
-  attempt.mask = options.serviceMask;
+  const { serviceMask } = options;
+  attempt.mask = serviceMask;
+  // The handler masks the error of a step itself, so that its first run and a replay get the same error.
+  if (serviceMask !== null && attempt.assignment.run.type === 'handler')
+    attempt.resources = { ...attempt.resources, serviceMask };
+
   const { secrets } = attempt.assignment;
   if (secrets === undefined || secrets.length === 0) return null;
   try {
     if (!attempt.isAdopted)
       attempt.resources = { ...attempt.resources, ...readSecretValues(attempt, options) };
-    attempt.mask = new SecretMask(attempt.resources.secrets, options.serviceMask);
+    attempt.mask = new SecretMask(attempt.resources.secrets, serviceMask);
     return null;
   } catch (error) {
     return codedFailure('secretMissing', (error as Error).message);

@@ -5,7 +5,6 @@ import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { sleep } from '../../shared/clock.js';
 import type { LeaderAccess } from '../connection/call-leader.js';
 import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
-import type { SecretMask } from '../executors/secret-mask.js';
 import type { RateGuard } from './rate-guard.js';
 import type { Outbox } from './reports.js';
 import type { ResultCache } from './result-cache.js';
@@ -21,20 +20,6 @@ export interface HistoryOptions {
   readonly outbox: Outbox;
   readonly resultCache: ResultCache;
   readonly resultSource: () => LeaderAccess;
-  /** Hides the secrets of the service in which this worker runs. Null if there are none. */
-  readonly serviceMask: SecretMask | null;
-}
-
-/** Masks the errors that people will read. The payloads stay, because a replay depends on them. */
-export function maskErrors(
-  write: HistoryWrite<ChildRequest[]>,
-  { serviceMask }: HistoryOptions,
-): HistoryWrite<ChildRequest[]> {
-  if (serviceMask === null) return write;
-  const entries = write.entries.map((entry) =>
-    entry.error ? { ...entry, error: serviceMask.text(entry.error) } : entry,
-  );
-  return { ...write, entries };
 }
 
 /**
@@ -78,7 +63,7 @@ export class RemoteHistory implements HistoryPort {
     const { taskId, epoch } = this.#assignment;
     const rulesVersion = acceptRulesVersion(this.#assignment);
     const result = await this.#options.outbox.write(taskId, epoch, {
-      ...maskErrors(write, this.#options),
+      ...write,
       ...(rulesVersion !== undefined && { rulesVersion }),
     });
     this.hasWaitedForRoom ||= result.verdict === 'stateFull';

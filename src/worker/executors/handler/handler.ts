@@ -540,13 +540,17 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return this.#steps;
   }
 
+  #createMask(): SecretMask {
+    return new SecretMask(this.#resources.secrets, this.#resources.serviceMask);
+  }
+
   #createStepsHost(): StepsHost {
     const port = this.#openHistory();
     const { timeout } = this.#assignment;
     return {
       assignment: this.#assignment,
       port,
-      secrets: this.#resources.secrets,
+      mask: this.#createMask(),
       clock: this.#clock,
       errorClasses: this.#handler.errors,
       decode: this.#decode,
@@ -695,7 +699,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
     if (this.#hasOutcome) {
       const { taskId, epoch } = this;
-      const masked = new SecretMask(this.#resources.secrets).error(describeThrown(error));
+      const masked = this.#createMask().error(describeThrown(error));
       this.#logger.log(
         'error',
         'a handler threw after its attempt had ended: the result of the attempt does not change',
@@ -769,7 +773,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
     const outcome = errorToOutcome(end.error, end.type === 'threw' && end.isFinal);
     if (!isChild(this.#assignment)) return outcome;
-    return withDetails(outcome, end.error, new SecretMask(this.#resources.secrets));
+    return withDetails(outcome, end.error, this.#createMask());
   }
 
   #restartTimeout(): void {

@@ -2,13 +2,19 @@
  * The mask is applied to everything that an attempt sends to the leader. secret-mask.test.ts has
  * its rules.
  */
+import { type Handler, NonRetryableError } from '../../../../src/index.js';
+import type { HistoryWrite } from '../../../../src/model/steps/history.js';
 import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
+import { systemClock } from '../../../../src/shared/clock.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
+import { decodeValue, expand } from '../../../../src/shared/payload.js';
+import type { Executor } from '../../../../src/worker/executors/executor.js';
 import {
   createOutcome,
   type ExecutorHooks,
   finishedAttempt,
 } from '../../../../src/worker/executors/executor.js';
+import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.js';
 import { reportProgress } from '../../../../src/worker/executors/handler/progress.js';
 import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
 import { Attempt } from '../../../../src/worker/tasks/attempt.js';
@@ -17,6 +23,7 @@ import { TaskLogs } from '../../../../src/worker/tasks/logs.js';
 import { maskSecrets } from '../../../../src/worker/tasks/outcomes.js';
 import t from '../../../support/exact-tap.js';
 import { ManualClock } from '../../../support/manual-clock.js';
+import { containing } from '../../../support/pattern.js';
 import { assignment } from '../../../support/worker/helpers.js';
 
 const OWN = 'secret-of-the-task';
@@ -70,22 +77,54 @@ t.test("logs, progress and errors hide the task's secrets, and those of its serv
   }
 });
 
-t.test("a step's error hides the secrets of the service, but its stored copy stays", async (t) => {
-  const { hooks, sent } = start({}, SERVICE_MASK);
-  const withError = (error: string) => ({
-    seq: 1,
-    values: [],
-    entries: [
-      { kind: 'begin', name: 'pay' },
-      { kind: 'failure', name: 'pay', error, payload: OF_SERVICE },
-    ] as const,
-  });
+t.test(
+  "a step's stored error hides the secrets of the service, in the first run too",
+  async (t) => {
+    const writes: HistoryWrite<unknown>[] = [];
+    const write = async (_taskId: string, _epoch: number, sent: HistoryWrite<unknown>) => {
+      writes.push(sent);
+      return { verdict: 'accepted', length: writes.flatMap(({ entries }) => entries).length };
+    };
 
-  await hooks.openHistory?.().write(withError(OF_SERVICE));
-  hooks.resume?.('t1', 1, withError(OF_SERVICE));
-  const { rulesVersion } = assignment(1);
-  t.same(sent, [{ ...withError('***'), rulesVersion }, withError('***')]);
-});
+    const fields = { command: `psql ${OF_SERVICE}`, host: 'db-1', [OF_SERVICE]: 1 };
+    const cause = new Error(`${OF_SERVICE} db-1`);
+    const pay: Handler = (_, { step }) =>
+      step('pay', () =>
+        Promise.reject(Object.assign(new NonRetryableError(OF_SERVICE, { cause }), fields)),
+      ).catch((error) => [error.message, error.cause.message, error.command, error.host]);
+
+    const clock = systemClock;
+    const executor = createHandlerExecutor({
+      handlers: { pay },
+      clock,
+      logger: silentLogger,
+      maxBlockMs: null,
+    });
+    const options = {
+      // A handler in a thread gets a copy of its resources.
+      executors: {
+        handler: {
+          start: (...[assigned, hooks, resources]: Parameters<Executor['start']>) =>
+            executor.start(assigned, hooks, structuredClone(resources)),
+        },
+      },
+      logs: new TaskLogs(new ManualClock(), silentLogger),
+      outbox: { write },
+      secrets: () => null,
+      serviceMask: new SecretMask({}, new SecretMask({ DATABASE: OF_SERVICE, HOST: 'db-1' })),
+    };
+    const run = { type: 'handler', name: 'pay', input: null } as const;
+    const attempt = new Attempt({ ...assignment(1), run }, null);
+    const { result } = await launch(attempt, options as unknown as LaunchOptions).done;
+
+    t.same(decodeValue(result.payload ?? 'null'), ['***', '*** ***', 'psql ***', 'db-1']);
+    const [failure] = writes
+      .flatMap(({ entries }) => entries)
+      .filter(({ kind }) => kind === 'failure');
+    t.match(failure?.error, /\*\*\*/);
+    t.notMatch(`${failure?.error} ${expand(failure?.payload ?? '')}`, containing(OF_SERVICE));
+  },
+);
 
 t.test('the digest that a preflight has found is not masked, but its error is', async (t) => {
   const attempt = new Attempt({ ...assignment(1), preflight: {} } as Assignment, null);

@@ -12,10 +12,10 @@ import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { defer } from '../../../../shared/deferred.js';
 import { type Decoder, encodeValue } from '../../../../shared/payload.js';
-import type { AttemptResources } from '../../../resources/attempt-resources.js';
 import { readProperty } from '../../describe-thrown.js';
 import { codedError, NonRetryableError, type StoppedError } from '../../errors.js';
 import { type HistoryPort, type StopReason, safeString } from '../../executor.js';
+import type { SecretMask } from '../../secret-mask.js';
 import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.js';
 import type { CallKind, Note } from './replay.js';
 import { toDerivedName } from './requests.js';
@@ -26,7 +26,8 @@ import type { TryStream } from './try-stream.js';
 export interface StepsHost {
   readonly assignment: Assignment;
   readonly port: HistoryPort;
-  readonly secrets: AttemptResources['secrets'];
+  /** Knows the secrets of the task, and those of the worker's service. */
+  readonly mask: SecretMask;
   readonly clock: Clock;
   readonly errorClasses: readonly ErrorClass[];
   /** Turns a stored value into what the handler gets (../../value-rule.ts). */

@@ -57,7 +57,7 @@ import type {
 import { codedError, StoppedError } from '../../errors.js';
 import { type ResultReader, type StopReason, stoppedState } from '../../executor.js';
 import { isResultsTooLarge } from '../../result-budget.js';
-import { SecretMask } from '../../secret-mask.js';
+import type { SecretMask } from '../../secret-mask.js';
 import {
   type Call,
   createAnswer,
@@ -130,7 +130,7 @@ export class Steps {
 
   constructor(host: StepsHost, { entries, values }: StoredHistory, pacer: Pacer) {
     this.#host = host;
-    this.#mask = new SecretMask(host.secrets);
+    this.#mask = host.mask;
     this.#replay = new Replay(entries);
     this.#checkpoints = new Checkpoints(values, this.#replay, (name, note) =>
       this.#writer.note(note, name),

@@ -169,7 +169,7 @@ class ErrorCopier {
   #copyFields(names: readonly string[], path: readonly unknown[]): object {
     const fields: [name: string, value: unknown][] = [];
     for (const name of names.slice(0, MAX_FIELDS)) {
-      if (name.length > SHORT_CHARS || this.#mask.findLeak(name) !== null) continue;
+      if (name.length > SHORT_CHARS || this.#mask.field(name) !== name) continue;
 
       const value = readProperty(path.at(-1), name);
       const isRequest = typeof value === 'object' && REQUEST_FIELD.test(name);
@@ -197,8 +197,7 @@ class ErrorCopier {
     if (chars > this.#remainingChars && !isShortTopField) return undefined;
     this.#remainingChars -= chars;
 
-    if (typeof value === 'string')
-      return this.#mask.findLeak(value) === null ? value : this.#mask.text(value);
+    if (typeof value === 'string') return this.#mask.field(value);
     if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
     if (typeof value === 'number') this.#scalars.push([[...this.#keys], 'number', String(value)]);
     if (typeof value === 'bigint') this.#scalars.push([[...this.#keys], 'bigint', String(value)]);

@@ -35,6 +35,8 @@ import { program, serving } from '../../support/services/definitions.js';
 export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   // `apply` reads this rule only from a history's `rulesVersion`, which `taskRules` gates.
   exactValues: 'test/integration/cluster/task-rules.test.ts',
+  declaredChunks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
+  undoOfIrreversibleSteps: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',
   coveredImageVolumes: 'test/integration/services/image-volumes.test.ts',
@@ -47,6 +49,17 @@ const KEY = { unique: { key: 'seat', onConflict: 'ignore' } } as const;
 
 const startUndoing = () =>
   new RetryStory().start('a', KEY).append('a', UNDOABLE).end('a', 'failed');
+
+const force = (id: string) => ({ ...cancel(id), force: true }) as const;
+
+/** The child `w:0` of `a` has begun a step with an `undo` when `id` is cancelled by force. */
+const forceChild = (id: string) =>
+  new RetryStory()
+    .start('a')
+    .append('a', children('a', 'w'))
+    .run('w:0')
+    .append('w:0', UNDOABLE)
+    .accepts(force(id));
 
 /** `failFast` cancels the member `w:b`, of which `startedId` is running. */
 function stopHalfway(member: ReturnType<typeof job>, startedId: string): void {
@@ -112,6 +125,41 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
     cancelled() {
       const cluster = new RetryStory().accepts(add(array('b', 2))).run('b:0');
       cluster.accepts(cancel('b')).end('b:0', 'cancelled');
+    },
+  },
+
+  boundedResults: {
+    ownError() {
+      const errors = [{ name: 'Error', message: '', code: 'resultsTooLarge' }];
+      const cluster = new RetryStory().start('a').append('a', UNDOABLE);
+      cluster.report('a', 'failed', { error: 'too large', errors, nonRetryable: true });
+    },
+  },
+
+  keptChunks: {
+    rewind() {
+      const cluster = new RetryStory().start('a');
+      cluster.write('a', [], { segments: [{ name: 'book', chunks: ['1'] }] });
+      cluster.write('a', [], { keptSteps: ['book'] });
+      cluster.write('a', [], { segments: [{ name: 'book', chunks: [] }] });
+    },
+  },
+
+  forcedCancelsStay: {
+    child: () => forceChild('w:0').end('a', 'failed').apply(retry('a')),
+    parent: () => forceChild('a').apply(retry('a')),
+    member() {
+      const cluster = new RetryStory().accepts(add(workflow('w', job(':a'))));
+      cluster.run('w:a').append('w:a', UNDOABLE).accepts(force('w:a')).apply(retry('w'));
+    },
+  },
+
+  undoingKeepsDependencies: {
+    deleted() {
+      const cluster = new RetryStory().start('first').end('first', 'succeeded');
+      cluster.accepts(add(job('a', {}, 'first')));
+      cluster.run('a').append('a', UNDOABLE).accepts(force('a')).accepts(deleteTask('first'));
+      cluster.apply(submit('first'));
     },
   },
 

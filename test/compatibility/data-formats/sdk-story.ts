@@ -56,6 +56,13 @@ const handlers = defineHandlers({
       { maxAttempts: 2, backoff: { delay: 1 } },
     );
   },
+  /** Keeps the chunk before its checkpoint, and its retry withdraws the chunk after it. */
+  async translate(_: null, { emit, attempt, setCheckpoint }) {
+    emit(`kept in attempt ${attempt}`);
+    await setCheckpoint('page', attempt, { keepChunks: true });
+    emit(`not kept in attempt ${attempt}`);
+    if (attempt === 1) throw createError('cut off');
+  },
   /** After a cancel, its step returns without an error. */
   async endQuietly(_: null, { step }) {
     await step('answer', async ({ signal }) => {
@@ -183,6 +190,8 @@ async function addSteps(client: Client): Promise<void> {
 async function addStream(client: Client): Promise<void> {
   await client.submit('talk', null, { id: 'streamed' });
   await client.waitFor('streamed');
+  await client.submit('translate', null, { id: 'rewound', backoff: { delay: 1 } });
+  await client.waitFor('rewound');
 }
 
 /** A cancel aborts the step of a task, and the step of a child. Both retries then stay pending. */

@@ -403,6 +403,9 @@ for (const dependent of ['task', 'workflow', 'ordered task'] as const)
         ['hold', '-hold'],
       ],
     );
+
+    // The dependency's result has been kept for as long as the undoing was outstanding.
+    await cluster.advance('1d');
     await t.rejects(client.retry(id, { fresh: true }), { code: 'dependencyNotFound' });
 
     await client.submit('main', null, { id: 'report', dependsOn: [{ id, on: 'finished' }] });

@@ -157,7 +157,9 @@ def _is_manager_without_tls(dialer: Dialer, url: str, seconds: float) -> bool:
     return False
 
 
-def _request_cas(dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext | None) -> tuple[int, bytes]:
+def _request_cas(
+    dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext | None
+) -> tuple[int, bytes]:
     """Asks for the cluster's CAs without a token, and returns the status and the body of the response."""
     with closing(_open(dialer, url, seconds, context)) as connection:
         connection.request("GET", f"{urlsplit(url).path}/v1/ca")

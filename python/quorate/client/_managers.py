@@ -32,9 +32,9 @@ from urllib.parse import quote, urlencode, urlsplit
 
 from .._errors import QuorateError
 from .._json import encode_json
-from ._payloads import with_payloads
 from ._connections import Connections
 from ._overlap import Copy, Overlap
+from ._payloads import with_payloads
 
 ROUTES = {
     "getLeader": ("GET", "/v1/leader"),

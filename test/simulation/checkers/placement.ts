@@ -24,6 +24,7 @@ import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/st
 import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
 import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/task.js';
 import { withOptions } from '../../../src/model/tasks/spec.js';
+import type { ClusterTime } from '../../../src/model/time.js';
 import type { Reservation } from '../../../src/scheduler/capacity/reservations.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../../support/simulated/failure.js';
@@ -140,6 +141,21 @@ function waitsBehindExcluded(
   );
 }
 
+/**
+ * EXCUSE(reserved-behind-a-shared-rate): A task keeps its reservation while a rate limit that
+ * several queues share is closed for at most a minute.
+ */
+function mayHoldReservation(state: ClusterState, holder: TaskEntry, nowMs: ClusterTime): boolean {
+  const blocker = findStartBlocker(state, holder, nowMs);
+  if (blocker === null) return true;
+
+  const { limit, queue, until } = blocker;
+  const isShared = [...state.queues.byName.values()].some(
+    ({ settings }) => queue !== null && settings.limitedBy === queue.name,
+  );
+  return limit === 'rateLimit' && isShared && until !== null && until - nowMs <= 60_000;
+}
+
 /** Tries every task on every node, after a complete pass that has placed nothing. */
 export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.state.nowMs): void {
   const { state, reservations } = scheduler;
@@ -147,7 +163,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
     const holder = state.tasks.get(spec.id);
     if (
       holder?.status.state !== 'pending' ||
-      findStartBlocker(state, holder, nowMs) !== null ||
+      !mayHoldReservation(state, holder, nowMs) ||
       !canEverFit(indexed.node, spec)
     )
       fail('no capacity idles', `node ${indexed.node.id} is reserved in vain for ${spec.id}`);

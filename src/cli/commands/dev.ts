@@ -5,6 +5,7 @@ import { join, resolve } from 'node:path';
 import { Command, Option } from 'commander';
 import { createDirectory, openFailed } from '../../../storage/directory.js';
 import { replaceFileSync } from '../../../storage/files.js';
+import { lockAgainstCleaner } from '../../../system/cleaner-lock.js';
 import { isWindows } from '../../../system/platform.js';
 import { isServing } from '../../agent/files.js';
 import type { QuorateClient } from '../../client/index.js';
@@ -123,6 +124,7 @@ async function runUntilStopped(flags: Flags): Promise<void> {
   const port = parseInteger(flags.port, '--port', 1024, 64_000);
 
   const directory = await openDataDirectory(flags, Number(flags.managers));
+  lockAgainstCleaner(directory);
   // The directory is removed in an exit handler, because a second signal ends the process at
   // once, without running the code below.
   if (flags.dataDir === undefined)

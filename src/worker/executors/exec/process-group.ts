@@ -7,6 +7,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import type { Readable, Writable } from 'node:stream';
+import { type CleanerLock, lockAgainstCleaner } from '../../../../system/cleaner-lock.js';
 import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ProcessLauncher, Program, ProgramEvents } from './launcher.js';
@@ -45,6 +46,7 @@ export class ProcessGroup implements ProcessLauncher {
   #killed = false;
   #stopScope: Program['stopScope'];
   #input: Writable | null = null;
+  #scratchLock: CleanerLock | null = null;
 
   static async start(reaper: ProcessReaper, clock: Clock): Promise<ProcessGroup> {
     const { pipes, ends } = await OutputPipes.create();
@@ -61,6 +63,7 @@ export class ProcessGroup implements ProcessLauncher {
   run(program: Program, events: ProgramEvents): void {
     this.#events = events;
     this.#stopScope = program.stopScope;
+    this.#scratchLock = lockAgainstCleaner(program.scratch);
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
 
@@ -181,6 +184,7 @@ export class ProcessGroup implements ProcessLauncher {
     this.#pollTimer?.cancel();
     this.#closeEnds();
     this.#pipes.close();
+    this.#scratchLock?.release();
   }
 
   /** Repeats until no process is left in the group. */
@@ -199,6 +203,7 @@ export class ProcessGroup implements ProcessLauncher {
     this.#child = null;
     this.#pipes.drain();
     this.#pipes.close();
+    this.#scratchLock?.release();
     events.onEmpty();
   }
 

@@ -46,6 +46,7 @@ my ($EINTR, $EPIPE, $WNOHANG, $SIGKILL, $SIGTERM) = (4, 32, 1, 9, 15);
 my ($PR_SET_PDEATHSIG, $PR_SET_CHILD_SUBREAPER, $PR_SET_NO_NEW_PRIVS) = (1, 36, 38);
 my ($PR_CAP_AMBIENT, $PR_CAP_AMBIENT_RAISE) = (47, 2);
 my ($CAPABILITY_VERSION_3, $CAP_NET_BIND_SERVICE) = (0x20080522, 10);
+my ($LOCK_SH, $LOCK_NB) = (1, 4);
 my $CLONE_NEWNS = 0x20000;
 my ($MS_RDONLY, $MS_NOSUID, $MS_NODEV, $MS_REMOUNT) = (0x1, 0x2, 0x4, 0x20);
 my ($MS_BIND, $MS_REC, $MS_SLAVE) = (0x1000, 0x4000, 0x80000);
@@ -85,6 +86,8 @@ my $orphans_seen_at = 0;  # The second of the last call of `signal_orphans`.
 
 # The current attempt's scratch directory and user. $uid is undefined for the worker's own user.
 my ($scratch, $uid, $gid, @gids);
+# The handle that holds the lock of `lock_scratch`.
+my $scratch_lock;
 # The read end of each open pipe, by name.
 my %output;
 # After open_input: the bytes that wait, whether more may come, and the write end of the pipe.
@@ -325,6 +328,7 @@ sub reap {
   %output = ();
   ($busy, $killing, $group, $deferred_until, $has_spared) = (0, 0, 0, 0, 0);
   @signalled = @deferred = ();
+  undef $scratch_lock;
   respond('empty');
 }
 
@@ -332,6 +336,7 @@ sub fork_failed {
   respond('failed fork ' . ($! + 0));
   respond('empty');
   %output = ();
+  undef $scratch_lock;
 }
 
 sub write_file {
@@ -496,6 +501,13 @@ sub become_program {
   kill 'KILL', $$;
 }
 
+# systemd-tmpfiles deletes old temporary files, but skips a directory that has a lock
+# (tmpfiles.d(5)). Because of the `/.`, a named pipe in place of the directory cannot block `open`.
+sub lock_scratch {
+  return if $scratch eq '';
+  flock $scratch_lock, $LOCK_SH | $LOCK_NB if open $scratch_lock, '<', "$scratch/.";
+}
+
 # Starts an attempt. The child's ends of the pipes are closed here when this function returns.
 sub run {
   my $run = parse_run($_[0]);
@@ -514,6 +526,8 @@ sub run {
   if (defined $unwritten) { $stdin = open_input() // return fork_failed() }
   if ($has_channel) { pipe $output{channel}, $channel or return fork_failed() }
 
+  # The lock comes after the pipes, because `become_program` relies on their descriptors.
+  lock_scratch();
   my $pid = fork // return fork_failed();
   become_program($run, $stdin, $stdout, $stderr, $channel) if $pid == 0;
 

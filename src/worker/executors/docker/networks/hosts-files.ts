@@ -4,6 +4,7 @@ import { constants, existsSync, mkdtempSync, readFileSync } from 'node:fs';
 import { mkdir, open, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { type CleanerLock, lockAgainstCleaner } from '../../../../../system/cleaner-lock.js';
 import {
   type ApplicationHosts,
   type HostEntry,
@@ -33,7 +34,7 @@ export class HostsFiles {
   /** The leader's entries, by application. */
   readonly #entries = new Map<string, readonly HostEntry[]>();
   /** Stands in for a missing `hostsDir`. It is created on demand, and removed when it is empty. */
-  #temporary: string | null = null;
+  #temporary: { readonly path: string; readonly lock: CleanerLock } | null = null;
 
   constructor(options: HostsFilesOptions) {
     this.#options = options;
@@ -94,8 +95,8 @@ export class HostsFiles {
 
   /** Deletes the files of all applications for which `isUsed` is false. */
   async prune(isUsed: (application: string) => boolean): Promise<void> {
-    const directory = this.#options.hostsDir ?? this.#temporary;
-    if (directory === null || !existsSync(directory)) return;
+    const directory = this.#options.hostsDir ?? this.#temporary?.path;
+    if (directory === undefined || !existsSync(directory)) return;
 
     const names = await readdir(directory);
     const isKept = (name: string): boolean => isUsed(name.replace(/@.*/, ''));
@@ -104,13 +105,17 @@ export class HostsFiles {
     }
 
     if (this.#temporary === null || names.some(isKept)) return;
+    this.#temporary.lock.release();
     this.#temporary = null;
     await rm(directory, { recursive: true, force: true });
   }
 
   #openTemporary(): string {
-    this.#temporary ??= mkdtempSync(join(tmpdir(), 'quorate-hosts-'));
-    return this.#temporary;
+    if (this.#temporary === null) {
+      const path = mkdtempSync(join(tmpdir(), 'quorate-hosts-'));
+      this.#temporary = { path, lock: lockAgainstCleaner(path) };
+    }
+    return this.#temporary.path;
   }
 }
 

@@ -78,6 +78,8 @@ export type FromManager =
   | { readonly leader: LeaderInfo; readonly release?: string }
   /** The base URLs of all managers, if they have changed since the worker registered. */
   | { readonly managers: readonly string[] }
+  /** The response to a `hello` that names another cluster. The manager then closes the connection. */
+  | { readonly wrongCluster: string }
   | ManagerRequest;
 
 /** Who leads, as this manager knows it. Sent as the response to `hello`, and after each change. */

@@ -28,6 +28,8 @@ export interface Connection {
   status: string;
   /** Why this manager permanently rejects this worker, or null. */
   permanentError: Problem | null;
+  /** Whether the last attempt to connect has led to a manager of another cluster. */
+  isOfOtherCluster: boolean;
   lastMessageAt: number;
   /** The number of assignment updates that arrived over this connection. */
   updatesReceived: number;
@@ -115,6 +117,9 @@ export function describeLeaderInfo({ term, address, ready }: LeaderInfo): string
   if (address === null) return `knows no leader in term ${term}`;
   return `says ${address} leads term ${term}`;
 }
+
+export const OTHER_CLUSTER_STATUS =
+  'now belongs to another cluster, as after a restart of quorate dev or the loss of its data. Restart this worker to join the new cluster, or bring the old managers back';
 
 /** The last status of each manager, for a log line. */
 export const summarize = (connections: Connections): string =>

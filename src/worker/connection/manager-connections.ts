@@ -40,6 +40,7 @@ import {
   isProxy,
   isUsable,
   leadsOrIsAhead,
+  OTHER_CLUSTER_STATUS,
   reachesLeader,
   summarize,
 } from './connection.js';
@@ -217,6 +218,7 @@ export class ManagerConnections {
       leaderInfo: null,
       status: 'not reached yet',
       permanentError: null,
+      isOfOtherCluster: false,
       lastMessageAt: 0,
       updatesReceived: 0,
       connectTimeoutMs: CONNECT_TIMEOUT_MS,
@@ -298,7 +300,6 @@ export class ManagerConnections {
     connection.updatesReceived = 0;
     connection.lastMessageAt = this.#clock.nowMs();
     connection.connectTimeoutMs = CONNECT_TIMEOUT_MS;
-    connection.retryMs = RETRY_MS;
     this.#sendHello(connection);
   }
 
@@ -324,12 +325,15 @@ export class ManagerConnections {
   #onClosed(connection: Connection, reason: string): void {
     const nowMs = this.#clock.nowMs();
     if (connection.open) connection.unreachableAt = nowMs;
+    else connection.isOfOtherCluster = false;
     if (!isUsable(connection)) connection.reachability = 'unlikely';
 
     connection.socket = null;
     connection.open = false;
     connection.leaderInfo = null;
-    connection.status = `not reached (${reason})`;
+    connection.status = connection.isOfOtherCluster
+      ? OTHER_CLUSTER_STATUS
+      : `not reached (${reason})`;
     this.#failPending(connection, reason);
     if (this.#closed) return;
 
@@ -339,9 +343,10 @@ export class ManagerConnections {
 
   #scheduleReconnect(connection: Connection): void {
     const allDisconnected = ![...this.#connections.values()].some((other) => other.open);
+    const isUrgent = allDisconnected && !connection.isOfOtherCluster;
     const waitMs = Math.min(
       connection.retryMs,
-      allDisconnected ? MAX_DISCONNECTED_RETRY_MS : MAX_RETRY_MS,
+      isUrgent ? MAX_DISCONNECTED_RETRY_MS : MAX_RETRY_MS,
     );
     const backoffFactor = allDisconnected ? 2 : 4;
     connection.retryMs = Math.min(MAX_RETRY_MS, connection.retryMs * backoffFactor);
@@ -386,8 +391,10 @@ export class ManagerConnections {
     const message = JSON.parse(text) as Partial<
       Extract<FromManager, { readonly leader: unknown }> &
         Extract<FromManager, { readonly managers: unknown }> &
+        Extract<FromManager, { readonly wrongCluster: unknown }> &
         ManagerRequest
     >;
+    if (message.wrongCluster !== undefined) connection.isOfOtherCluster = true;
     if (message.requestId !== undefined)
       this.#emit({
         type: 'request',
@@ -430,6 +437,9 @@ export class ManagerConnections {
   }
 
   #onLeaderInfo(connection: Connection, leaderInfo: LeaderInfo): void {
+    // The backoff ends only here, because a manager may accept a connection and then reject its hello.
+    connection.retryMs = RETRY_MS;
+    connection.isOfOtherCluster = false;
     connection.leaderInfo = leaderInfo;
     const { term, address } = leaderInfo;
     if (address !== null) this.#onLeaderNamed(address, term);

@@ -228,8 +228,14 @@ export class WorkerGateway {
         try {
           call = this.#onMessage(connection, text);
         } catch (error) {
-          // Only a call has a response that could carry the error.
-          this.#disconnect(connection, this.#toProblem('a message', error).detail);
+          // Only a call has a response that could carry the error. A worker of another cluster is
+          // told anyway, because its operator has to act.
+          const { code, detail } = this.#toProblem('a message', error);
+          if (code === 'wrongCluster') {
+            socket.send(JSON.stringify({ wrongCluster: detail }));
+            socket.flush?.();
+          }
+          this.#disconnect(connection, detail);
         }
         if (onHandled !== undefined) void Promise.resolve(call).finally(onHandled);
       },

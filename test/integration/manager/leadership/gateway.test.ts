@@ -374,9 +374,10 @@ t.test(
       [ours, other].map(({ state, received }) => [state.closed, received.length]),
       [
         [false, 2],
-        [true, 0],
+        [true, 1],
       ],
     );
+    t.same(other.received, [{ wrongCluster: 'this is cluster c' }]);
   },
 );
 

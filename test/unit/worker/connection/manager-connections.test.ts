@@ -537,3 +537,26 @@ for (const release of [undefined, '0.2.0'])
       permanentError: { code: 'managerTooOld', detail: /Upgrade the managers first/ },
     });
   });
+
+t.test('a worker backs off from managers that close the connection at its hello', async (t) => {
+  for (const [response, maxConnections, status] of [
+    [{ wrongCluster: 'this is cluster b' }, 25, /another cluster.*Restart this worker/],
+    // A manager of an older release gives no reason.
+    [null, 125, /not reached \(closed\)/],
+  ] as const) {
+    const { clock, sockets, socketTo, emitted } = setUp([A]);
+    const getSummary = () => emitted.findLast((event) => event.type === 'summary')?.text;
+
+    for (let elapsedMs = 0; elapsedMs < 60_000; elapsedMs += 50) {
+      await clock.advance(50);
+      const socket = socketTo(A);
+      if (socket === undefined) continue;
+      if (response !== null) socket.events.onText(JSON.stringify(response));
+      socket.closed = true;
+      socket.events.onClosed('closed');
+    }
+
+    t.ok(sockets.length <= maxConnections, `${sockets.length} connections in a minute`);
+    t.match(getSummary(), status);
+  }
+});

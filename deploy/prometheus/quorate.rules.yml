@@ -42,7 +42,7 @@ groups:
         for: 2m
         annotations:
           summary: 'Cluster {{ $labels.cluster }} has the alert {{ $labels.code }}{{ if $labels.subject }} for {{ $labels.subject }}{{ end }}: run quorate status for the details'
-          runbook_url: 'docs/operations/alerts.md#{{ $labels.code | toLower }}'
+          runbook: 'docs/operations/alerts.md#{{ $labels.code | toLower }}'
 
   - name: quorate-records
     rules:
@@ -99,7 +99,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} has no leader: it cannot accept or assign tasks'
-          runbook_url: docs/operations/alerts.md#noleader
+          runbook: docs/operations/alerts.md#noleader
       - alert: QuorateTargetsMissing
         # Only a leader lists the targets, so a Prometheus that starts during an outage has none, and no other alert can fire.
         # The first part names a cluster that was seen within a day, even if others are healthy. The second needs no history.
@@ -110,7 +110,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Prometheus finds no manager of {{ or $labels.cluster "any Quorate cluster" }}: either the cluster is down, or it is not being monitored'
-          runbook_url: docs/operations/alerts.md#quoratetargetsmissing
+          runbook: docs/operations/alerts.md#quoratetargetsmissing
       - alert: QuorateManagerDown
         # If a manager has moved, an old list may still have its old address beside the new address.
         expr: >-
@@ -121,42 +121,42 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is unreachable for Prometheus'
-          runbook_url: docs/operations/alerts.md#quoratemanagerdown
+          runbook: docs/operations/alerts.md#quoratemanagerdown
       - alert: QuorateManagerLagging
         expr: cluster_manager:quorate_raft_lag_seconds:held > 30
         for: 3m
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.manager }} of cluster {{ $labels.cluster }} is {{ humanizeDuration $value }} behind its leader'
-          runbook_url: docs/operations/alerts.md#quoratemanagerlagging
+          runbook: docs/operations/alerts.md#quoratemanagerlagging
       - alert: QuorateFrequentLeaderChanges
         expr: sum by (cluster) (increase(quorate_raft_leaderships_total[30m])) > 6
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: 'The leader of cluster {{ $labels.cluster }} has changed {{ $value | printf "%.0f" }} times in half an hour'
-          runbook_url: docs/operations/alerts.md#quoratefrequentleaderchanges
+          runbook: docs/operations/alerts.md#quoratefrequentleaderchanges
       - alert: QuorateDiskSlow
         expr: cluster_name:quorate_storage_write_duration_seconds:p99_5m > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: 'The slowest 1% of the disk writes of manager {{ $labels.name }} of cluster {{ $labels.cluster }} take {{ humanizeDuration $value }} or more'
-          runbook_url: docs/operations/alerts.md#quoratediskslow
+          runbook: docs/operations/alerts.md#quoratediskslow
       - alert: QuorateEventLoopSlow
         expr: quorate_event_loop_delay_seconds{component="manager"} > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is too busy: its event loop is running {{ humanizeDuration $value }} late'
-          runbook_url: docs/operations/alerts.md#quorateeventloopslow
+          runbook: docs/operations/alerts.md#quorateeventloopslow
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiration_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: 'A certificate ({{ $labels.use }}) of manager {{ $labels.name }} of cluster {{ $labels.cluster }} expires in {{ humanizeDuration $value }}'
-          runbook_url: docs/operations/alerts.md#quoratecertificateexpiring
+          runbook: docs/operations/alerts.md#quoratecertificateexpiring
 
   - name: quorate-api
     rules:
@@ -166,21 +166,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The slowest 1% of the submits to cluster {{ $labels.cluster }} take {{ humanizeDuration $value }} or more'
-          runbook_url: docs/operations/alerts.md#quoratehighsubmitlatency
+          runbook: docs/operations/alerts.md#quoratehighsubmitlatency
       - alert: QuorateHighErrorRate
         expr: cluster:quorate_http_requests_failed:ratio5m > 0.05
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} fails {{ humanizePercentage $value }} of all requests with a server error'
-          runbook_url: docs/operations/alerts.md#quoratehigherrorrate
+          runbook: docs/operations/alerts.md#quoratehigherrorrate
       - alert: QuorateOverloaded
         expr: sum by (cluster) (rate(quorate_proposals_rejected_total[5m]) or rate(quorate_requests_shed_total[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} is rejecting requests, because it receives more requests than it can handle'
-          runbook_url: docs/operations/alerts.md#quorateoverloaded
+          runbook: docs/operations/alerts.md#quorateoverloaded
 
   - name: quorate-tasks
     rules:
@@ -194,7 +194,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'A task of cluster {{ $labels.cluster }} has waited for {{ humanizeDuration $value }}'
-          runbook_url: docs/operations/alerts.md#quoratehighqueuelatency
+          runbook: docs/operations/alerts.md#quoratehighqueuelatency
       - alert: QuorateHighTaskFailureRate
         expr: >-
           cluster:quorate_tasks_failed:ratio10m > 0.05
@@ -203,7 +203,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ humanizePercentage $value }} of the tasks of cluster {{ $labels.cluster }} are failing'
-          runbook_url: docs/operations/alerts.md#quoratehightaskfailurerate
+          runbook: docs/operations/alerts.md#quoratehightaskfailurerate
 
   - name: quorate-workers
     rules:
@@ -217,7 +217,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Worker {{ $labels.name }} of cluster {{ $labels.cluster }} does not respond'
-          runbook_url: docs/operations/alerts.md#quorateworkerdown
+          runbook: docs/operations/alerts.md#quorateworkerdown
       # Without a leader there is one alert, not one for each worker.
       - alert: QuorateWorkerNotConnected
         expr: quorate_worker_registered == 0 and on (cluster) max by (cluster) (quorate_raft_has_leader) == 1
@@ -225,4 +225,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Worker {{ $labels.name }} is running, but is not registered with cluster {{ $labels.cluster }}, so it gets no tasks'
-          runbook_url: docs/operations/alerts.md#quorateworkernotconnected
+          runbook: docs/operations/alerts.md#quorateworkernotconnected

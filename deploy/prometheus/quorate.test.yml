@@ -484,11 +484,11 @@ tests:
           - exp_labels: { cluster: c, code: nodeLost, subject: w1, severity: critical }
             exp_annotations:
               summary: 'Cluster c has the alert nodeLost for w1: run quorate status for the details'
-              runbook_url: docs/operations/alerts.md#nodelost
+              runbook: docs/operations/alerts.md#nodelost
           - exp_labels: { cluster: c, code: somethingNew, severity: warning }
             exp_annotations:
               summary: 'Cluster c has the alert somethingNew: run quorate status for the details'
-              runbook_url: docs/operations/alerts.md#somethingnew
+              runbook: docs/operations/alerts.md#somethingnew
 
   - name: an alert that keeps returning fires without interruption, although it never lasts two minutes
     interval: 30s

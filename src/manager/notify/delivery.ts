@@ -1,4 +1,9 @@
-import type { ChannelTarget, Delivery } from '../../model/channel.js';
+import type {
+  ChannelFormat,
+  ChannelSettings,
+  ChannelTarget,
+  Delivery,
+} from '../../model/channel.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -10,6 +15,16 @@ const TIMEOUT_MS = 8000;
 const FIRST_BACKOFF_MS = 5000;
 const MAX_BACKOFF_MS = 60_000;
 const MAX_RETRY_AFTER_MS = 3_600_000;
+
+/**
+ * The bodies with which monitors say, under the status 200, that they have ignored a heartbeat. The
+ * first two are from healthchecks.io, and the last is from older releases of Uptime Kuma.
+ */
+const IGNORED_HEARTBEATS = [
+  ['OK (not found)', 'the monitor has no check with this URL'],
+  ['OK (rate limit', 'the monitor has ignored the heartbeat, because its URL is called too often'],
+  ['{"ok":false', 'the monitor has no active check with this URL'],
+] as const;
 
 export interface CourierContext {
   readonly send: Send;
@@ -26,6 +41,7 @@ export class Courier {
   last: Delivery | null;
   readonly #context: CourierContext;
   readonly #channel: string;
+  readonly #format: ChannelFormat;
   readonly #target: ChannelTarget;
   readonly #inFlight = new Set<AbortController>();
   #backoffMs = 0;
@@ -34,18 +50,24 @@ export class Courier {
 
   constructor(
     context: CourierContext,
-    channel: string,
+    { name, format }: Pick<ChannelSettings, 'name' | 'format'>,
     target: ChannelTarget,
     last: Delivery | null,
   ) {
     this.#context = context;
-    this.#channel = channel;
+    this.#channel = name;
+    this.#format = format;
     this.#target = target;
     this.last = last;
   }
 
-  /** False during a request, during a backoff, and until the time in a `Retry-After`. */
+  /**
+   * False during a request, during a backoff, and until the time in a `Retry-After`. For a deleted
+   * webhook it stays false until a test of the channel gets another response.
+   */
   get isReady(): boolean {
+    if (isDeletedWebhook(this.#format, this.last?.status)) return false;
+
     const { clock, dateMs } = this.#context;
     const isHeldOff = dateMs() < (this.last?.retryAt ?? 0);
     return this.#inFlight.size === 0 && clock.nowMs() >= this.#readyAt && !isHeldOff;
@@ -102,7 +124,7 @@ export class Courier {
 
     try {
       const response = await send(this.#target, request, abort.signal);
-      return { response, error: toStatusError(response.status) };
+      return { response, error: findError(this.#format, response) };
     } catch (error) {
       if (this.#isClosed) return { error: 'the request was interrupted' };
       if (abort.signal.aborted)
@@ -116,9 +138,17 @@ export class Courier {
   }
 }
 
-function toStatusError(status: number): string | null {
-  if (status >= 200 && status < 300) return null;
+/** Discord restricts the address of a caller who keeps using a webhook after a 404. */
+const isDeletedWebhook = (format: ChannelFormat, status: number | null | undefined): boolean =>
+  format === 'discord' && status === 404;
+
+function findError(format: ChannelFormat, { status, bodyStart = '' }: Response): string | null {
+  if (status >= 200 && status < 300)
+    return IGNORED_HEARTBEATS.find(([start]) => bodyStart.startsWith(start))?.[1] ?? null;
+
   const text = `the receiver responded with status ${status}`;
+  if (isDeletedWebhook(format, status))
+    return `${text}, so the webhook does not exist, and only a test will try it again`;
   return status >= 300 && status < 400 ? `${text}, and redirects are not followed` : text;
 }
 

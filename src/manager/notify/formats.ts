@@ -13,6 +13,10 @@ export interface OutgoingRequest {
   readonly method: 'GET' | 'POST';
   readonly headers: Readonly<Record<string, string>>;
   readonly body: string;
+  /** Parameters that are added to the channel's URL. */
+  readonly query?: Readonly<Record<string, string>>;
+  /** For a receiver that prescribes the form of the header `User-Agent`. */
+  readonly formatUserAgent?: (version: string) => string;
 }
 
 /**
@@ -35,11 +39,15 @@ const FORMATS: Record<ChannelFormat, (message: Message, channel: string) => Outg
       unfurl_links: false,
       unfurl_media: false,
     }),
-  discord: (message) =>
-    toJson({
+  discord: (message) => ({
+    ...toJson({
       content: formatChat(message, MAX_BYTES.discord, (text) => text),
       allowed_mentions: { parse: [] },
     }),
+    // Without this, Discord reports a success even for a message that it has not saved.
+    query: { wait: 'true' },
+    formatUserAgent: (version) => `DiscordBot (pkg:npm/quorate-cluster, ${version})`,
+  }),
   ntfy: toNtfy,
   alertmanager: toAlertmanager,
   heartbeat: () => HEARTBEAT,
@@ -211,7 +219,8 @@ function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
       // A receiver may pass this on to a chat, where `<` would begin a link or a mention.
       summary: disableMarkup(toLine(item.text)).replaceAll('<', '‹'),
       description: `Run this command next: ${item.command}`,
-      runbook_url: item.runbook,
+      // Receivers make a link of `runbook_url`, and a path within the package would be a dead link.
+      runbook: item.runbook,
     },
     startsAt: new Date(item.since).toISOString(),
     endsAt: item.endedAt === null ? NOT_ENDED : new Date(item.endedAt).toISOString(),

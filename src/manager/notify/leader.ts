@@ -149,7 +149,7 @@ export class LeaderNotifier {
     if (known?.revision === revision) return known;
 
     this.#drop(name);
-    const outbox = new Outbox(new Courier(this.#context, name, target, lastDelivery), problems);
+    const outbox = new Outbox(new Courier(this.#context, channel, target, lastDelivery), problems);
     const sender = {
       revision,
       outbox,

@@ -87,12 +87,13 @@ export class LeaderlessNotifier {
   }
 
   /** A new outbox begins with the problems that were saved under `key` before a restart. */
-  #getOutbox({ name, revision, target }: Channel & { target: ChannelTarget }, key: string): Outbox {
+  #getOutbox(channel: Channel & { target: ChannelTarget }, key: string): Outbox {
+    const { name, revision, target } = channel;
     this.#saved ??= this.#store.load();
     const known = this.#outboxes.get(name);
     if (known !== undefined) return known.outbox;
 
-    const courier = new Courier(this.#context, name, target, null);
+    const courier = new Courier(this.#context, channel, target, null);
     const outbox = new Outbox(courier, this.#saved[key] ?? []);
     this.#outboxes.set(name, { revision, outbox });
     return outbox;

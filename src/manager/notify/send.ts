@@ -6,11 +6,13 @@ export interface Response {
   readonly status: number;
   /** The `Retry-After` header, or null. */
   readonly retryAfter: string | null;
+  /** The beginning of the body, only for a heartbeat. It may repeat the URL, so never show it. */
+  readonly bodyStart?: string;
 }
 
 /**
- * The port through which messages leave the manager. It makes one request, and resolves as soon as
- * the status has arrived. It must reject when `signal` is aborted. The message of a rejection may
+ * The port through which messages leave the manager. It makes one request, and does not wait for
+ * a long body. It must end when `signal` is aborted. The message of a rejection may
  * contain parts of the URL, so callers must use only its `code`.
  */
 export type Send = (
@@ -25,12 +27,19 @@ export type Send = (
  * (https://github.com/nodejs/node/issues/54359).
  */
 const CONNECT_ATTEMPT_MS = 2000;
+const BODY_START_CHARS = 16;
 
 /** Follows no redirect, because a redirect could lead the authorization header to another host. */
 export const createHttpSend =
   (version: string): Send =>
-  async ({ url, authorization }, { method, headers, body }, signal) => {
+  async (
+    { url, authorization },
+    { method, headers, body, query = {}, formatUserAgent },
+    signal,
+  ) => {
     const address = new URL(url);
+    for (const [name, value] of Object.entries(query)) address.searchParams.set(name, value);
+
     const { request } = await (address.protocol === 'https:'
       ? import('node:https')
       : import('node:http'));
@@ -42,7 +51,7 @@ export const createHttpSend =
       autoSelectFamilyAttemptTimeout: CONNECT_ATTEMPT_MS,
       headers: {
         ...headers,
-        'user-agent': `Quorate/${version}`,
+        'user-agent': formatUserAgent?.(version) ?? `Quorate/${version}`,
         ...(authorization !== null && { authorization }),
       },
     };
@@ -50,10 +59,25 @@ export const createHttpSend =
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request(address, options, resolve).on('error', reject).end(body);
     });
-    // The body is not read, because it may be endless, and error pages often repeat the URL.
+    const bodyStart = method === 'GET' ? await readStart(response) : '';
     response.destroy();
     return {
       status: response.statusCode ?? 0,
       retryAfter: response.headers['retry-after'] ?? null,
+      bodyStart,
     };
   };
+
+/** A body may be endless or break off. The status then decides alone, so this never rejects. */
+async function readStart(response: IncomingMessage): Promise<string> {
+  let text = '';
+  try {
+    for await (const chunk of response.setEncoding('utf8')) {
+      text += chunk;
+      if (text.length >= BODY_START_CHARS) break;
+    }
+  } catch {
+    // The text that has arrived is all there is.
+  }
+  return text;
+}

@@ -6,6 +6,7 @@ import type { Test } from '../exact-tap.js';
 
 export interface ReceivedRequest {
   readonly path: string;
+  readonly query: string;
   readonly method: string;
   readonly headers: IncomingHttpHeaders;
   readonly body: string;
@@ -28,10 +29,11 @@ function chooseStatus(path: string, body: string): number | null {
 export async function startReceiver(t: Pick<Test, 'teardown'>, host = '127.0.0.1') {
   const requests: ReceivedRequest[] = [];
   const server = createServer(async (request, response) => {
-    const { url: path = '', method = '', headers } = request;
+    const { url = '', method = '', headers } = request;
+    const [path = '', query = ''] = url.split('?');
     const body = await text(request);
     const status = chooseStatus(path, body);
-    requests.push({ path, method, headers, body, status, at: Date.now() });
+    requests.push({ path, query, method, headers, body, status, at: Date.now() });
     if (status !== null) response.writeHead(status, { location: '/elsewhere' }).end();
   }).listen(0, host);
   await once(server, 'listening');

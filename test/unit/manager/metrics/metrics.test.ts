@@ -79,7 +79,7 @@ slow.test(
     const alerts = [...rules.matchAll(/- alert: (\w+)/g)].map(([, name]) => name as string);
     // The first two rules lead to the entries of codes.
     const withOwnEntry = alerts.slice(2);
-    const links = [...rules.matchAll(/runbook_url: docs\/operations\/alerts\.md#(\w+)/g)].map(
+    const links = [...rules.matchAll(/runbook: docs\/operations\/alerts\.md#(\w+)/g)].map(
       ([, name]) => name,
     );
     t.same(links, ['noleader', ...withOwnEntry.map((name) => name.toLowerCase())]);

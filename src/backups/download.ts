@@ -7,14 +7,22 @@ import { findKey, toAgeIdentity } from './keys.js';
 import { toKey } from './layout.js';
 import type { ObjectStore } from './object-store.js';
 
+/** Like `readEncrypted`, but a refusal of the store comes before the caller begins to read. */
+export async function openEncrypted(
+  store: ObjectStore,
+  backup: BackupName,
+): Promise<AsyncIterable<Uint8Array>> {
+  const body = await store.get(toKey(backup, 'age'));
+  if (body === null) throw backupDamaged(backup, 'its data is missing');
+  return body;
+}
+
 /** Yields the data of a backup as it is stored. */
 export async function* readEncrypted(
   store: ObjectStore,
   backup: BackupName,
 ): AsyncIterable<Uint8Array> {
-  const body = await store.get(toKey(backup, 'age'));
-  if (body === null) throw backupDamaged(backup, 'its data is missing');
-  yield* body;
+  yield* await openEncrypted(store, backup);
 }
 
 const MAX_HEADER_BYTES = 16 << 10;

@@ -28,6 +28,11 @@ export interface ObjectStore {
   /** Succeeds also if there is no such object. */
   delete(key: string): Promise<void>;
   /**
+   * Like `delete`, but also returns whether the bucket keeps the object's data as an old version,
+   * without a lifecycle rule that is known to remove such versions.
+   */
+  probeDeletion(key: string): Promise<{ readonly keepsData: boolean }>;
+  /**
    * Begins a multipart upload, and returns its id. The object appears when the upload is completed.
    */
   createUpload(key: string): Promise<string>;
@@ -59,7 +64,12 @@ export interface StoreOptions {
   readonly readOnly?: boolean;
   /** How often a request is sent before it fails. The default is 3. */
   readonly maxAttempts?: number;
+  /** If true, a request that the store is too busy for is repeated after OUTAGE_PAUSES_MS. */
+  readonly outlastsOutages?: boolean;
 }
+
+/** The pauses before a request is repeated. Together they outlast the restart of a store. */
+export const OUTAGE_PAUSES_MS = [0, 500, 2000, 5000, 15_000];
 
 /**
  * Reads a small object as text. Returns null if the object is missing or larger than `maxBytes`.

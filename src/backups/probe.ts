@@ -6,6 +6,7 @@ import { toPart } from './upload.js';
 /**
  * Writes, reads, lists and deletes a small object, as backups will. Rejects with the store's error,
  * except if only the deletion is denied: backups work without deletions, so that returns a warning.
+ * So does a bucket in which a deletion frees no space.
  */
 export async function probeStore(
   store: ObjectStore,
@@ -24,8 +25,14 @@ export async function probeStore(
       `${store.name} accepted an object, but did not give it back. Check that the endpoint is the store's S3 API, and does not include the bucket`,
     );
 
-  return store.delete(key).then(() => null, describePruneFailure);
+  return store
+    .probeDeletion(key)
+    .then(({ keepsData }) => (keepsData ? describeVersioning(store) : null), describePruneFailure);
 }
+
+/** Quorate never deletes old versions itself, because they may be somebody's protection. */
+const describeVersioning = ({ name }: ObjectStore): string =>
+  `${name} keeps old versions, so deleting expired backups frees no space. Unless the bucket has one already, give it a lifecycle rule that removes noncurrent versions after some days (NoncurrentVersionExpiration, or daysFromHidingToDeleting at Backblaze B2)`;
 
 export const describePruneFailure = (error: unknown): string =>
   `backups are made, but the cleanup after them fails, so the bucket may grow: ${(error as Error).message}`;

@@ -3,6 +3,8 @@ import {
   CompleteMultipartUploadCommand,
   CreateMultipartUploadCommand,
   DeleteObjectCommand,
+  GetBucketLifecycleConfigurationCommand,
+  GetBucketVersioningCommand,
   GetObjectCommand,
   HeadObjectCommand,
   ListMultipartUploadsCommand,
@@ -20,9 +22,15 @@ import {
   type StoreCredentials,
 } from '../model/backups/store.js';
 import { QuorateError } from '../protocol/errors.js';
-import { systemClock } from '../shared/clock.js';
-import type { ObjectStore, Part, StoredObject, StoreOptions } from './object-store.js';
-import { type Action, explainStoreError } from './s3-errors.js';
+import { pause, systemClock } from '../shared/clock.js';
+import {
+  type ObjectStore,
+  OUTAGE_PAUSES_MS,
+  type Part,
+  type StoredObject,
+  type StoreOptions,
+} from './object-store.js';
+import { type Action, explainStoreError, isStoreBusy } from './s3-errors.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;
 /** A request fails when its connection has carried nothing for this long. */
@@ -41,6 +49,8 @@ export class S3Store implements ObjectStore {
   readonly #options: StoreOptions;
   readonly #sendOptions: { abortSignal?: AbortSignal };
   readonly #client: S3Client;
+  /** Completes uploads. A store may be silent for minutes while it joins the parts. */
+  readonly #patientClient: S3Client;
 
   constructor(address: StoreAddress, credentials: StoreCredentials, options: StoreOptions) {
     const { endpoint, region } = address;
@@ -52,7 +62,7 @@ export class S3Store implements ObjectStore {
     this.#options = options;
     this.#sendOptions = options.signal === undefined ? {} : { abortSignal: options.signal };
 
-    this.#client = createClient({
+    const config: S3ClientConfig = {
       region,
       // Copied, because the SDK adds fields, and the caller's object may be in the cluster's state.
       credentials: { ...credentials },
@@ -68,13 +78,9 @@ export class S3Store implements ObjectStore {
       responseChecksumValidation: 'WHEN_REQUIRED',
       expectContinueHeader: false,
       maxAttempts: options.maxAttempts ?? 3,
-      requestHandler: {
-        connectionTimeout: CONNECT_TIMEOUT_MS,
-        socketTimeout: IDLE_TIMEOUT_MS,
-        requestTimeout: RESPONSE_TIMEOUT_MS,
-        throwOnRequestTimeout: true,
-      },
-    });
+    };
+    this.#client = createClient(config, IDLE_TIMEOUT_MS);
+    this.#patientClient = createClient(config, RESPONSE_TIMEOUT_MS);
   }
 
   async *list(prefix: string): AsyncIterable<StoredObject> {
@@ -109,6 +115,41 @@ export class S3Store implements ObjectStore {
     const command = new DeleteObjectCommand(this.#locate(key));
     await this.#call('delete', () =>
       this.#client.send(command, this.#sendOptions).catch(ignore('NoSuchKey')),
+    );
+  }
+
+  async probeDeletion(key: string): Promise<{ readonly keepsData: boolean }> {
+    const command = new DeleteObjectCommand(this.#locate(key));
+    const { DeleteMarker, VersionId } = await this.#call('delete', () =>
+      this.#client.send(command, this.#sendOptions),
+    );
+
+    // The marker needs no further permission. Its version is `null` if versioning is suspended.
+    const isHidden = DeleteMarker === true && VersionId !== 'null';
+    const isVersioned = isHidden || (await this.#reportsVersioning());
+    return { keepsData: isVersioned && !(await this.#expiresOldVersions()) };
+  }
+
+  /** False also if the store does not say, or if the access key may not ask. */
+  async #reportsVersioning(): Promise<boolean> {
+    const command = new GetBucketVersioningCommand({ Bucket: this.#bucket });
+    const response = await this.#client.send(command, this.#sendOptions).catch(() => null);
+    return response?.Status === 'Enabled';
+  }
+
+  /** False also if the store does not say, or if the access key may not ask. */
+  async #expiresOldVersions(): Promise<boolean> {
+    const command = new GetBucketLifecycleConfigurationCommand({ Bucket: this.#bucket });
+    const response = await this.#client.send(command, this.#sendOptions).catch(() => null);
+    return (response?.Rules ?? []).some(
+      ({ Status, NoncurrentVersionExpiration: expiration, Filter, Prefix }) => {
+        const selectsByPrefixOnly = Object.keys(Filter ?? {}).every((name) => name === 'Prefix');
+        const coversBackups =
+          selectsByPrefixOnly && this.#prefix.startsWith(Filter?.Prefix ?? Prefix ?? '');
+        // Each backup has only one version, so a rule that keeps the newest versions removes none.
+        const removesAll = expiration !== undefined && !expiration.NewerNoncurrentVersions;
+        return Status === 'Enabled' && coversBackups && removesAll;
+      },
     );
   }
 
@@ -149,7 +190,7 @@ export class S3Store implements ObjectStore {
     await this.#call('write', async () => {
       // If the first answer was lost, most stores answer the retry with 404, although the object
       // exists. So only the object itself says whether the upload has succeeded.
-      await this.#client.send(command, this.#sendOptions).catch(ignore('NoSuchUpload'));
+      await this.#patientClient.send(command, this.#sendOptions).catch(ignore('NoSuchUpload'));
       const head = new HeadObjectCommand(this.#locate(key));
       const found = await this.#client.send(head, this.#sendOptions).catch(ignore('NotFound'));
       if (found?.ContentLength !== bytes)
@@ -193,6 +234,7 @@ export class S3Store implements ObjectStore {
 
   close(): void {
     this.#client.destroy();
+    this.#patientClient.destroy();
   }
 
   #locate(key: string): { readonly Bucket: string; readonly Key: string } {
@@ -206,10 +248,17 @@ export class S3Store implements ObjectStore {
         'storeAccessDenied',
         `this cluster is an independent copy of the cluster whose backups are in ${this.name}, so it never changes that store. To back up the copy, give it a store with another prefix`,
       );
-    try {
-      return await send();
-    } catch (error) {
-      throw this.#explain(action, error);
+
+    const pausesMs = this.#options.outlastsOutages === true ? OUTAGE_PAUSES_MS : [];
+    for (let failures = 0; ; failures++) {
+      try {
+        return await send();
+      } catch (error) {
+        const pauseMs = pausesMs[failures];
+        if (pauseMs === undefined || !isStoreBusy(error as Error))
+          throw this.#explain(action, error);
+        await pause(systemClock, pauseMs, this.#options.signal);
+      }
     }
   }
 
@@ -232,12 +281,19 @@ export class S3Store implements ObjectStore {
  * On Node.js 20, the SDK warns that its future releases will need a newer Node.js. Our users cannot
  * act on that, because the SDK is bundled. Only a variable turns the warning off.
  */
-function createClient(config: S3ClientConfig): S3Client {
+function createClient(config: S3ClientConfig, idleTimeoutMs: number): S3Client {
+  const requestHandler = {
+    connectionTimeout: CONNECT_TIMEOUT_MS,
+    socketTimeout: idleTimeoutMs,
+    requestTimeout: RESPONSE_TIMEOUT_MS,
+    throwOnRequestTimeout: true,
+  };
+
   const variable = 'AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED';
   const wasSet = variable in process.env;
   process.env[variable] ??= 'true';
   try {
-    return new S3Client(config);
+    return new S3Client({ ...config, requestHandler });
   } finally {
     if (!wasSet) delete process.env[variable];
   }

@@ -164,6 +164,7 @@ export class ThreadedStore implements ObjectStore {
 
   readonly put = this.#forward('put');
   readonly delete = this.#forward('delete');
+  readonly probeDeletion = this.#forward('probeDeletion');
   readonly createUpload = this.#forward('createUpload');
   readonly uploadPart = this.#forward('uploadPart');
   readonly completeUpload = this.#forward('completeUpload');

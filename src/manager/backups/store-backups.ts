@@ -207,7 +207,7 @@ export class StoreBackups {
 
     const startedAt = replica.clusterMs();
     const startedMs = clock.nowMs();
-    const store = await openClusterStore(replica.state, { signal });
+    const store = await openClusterStore(replica.state, { signal, outlastsOutages: true });
     try {
       const backup = await uploadState(this.#options, store);
       await this.#record(settings, backup, startedAt);

@@ -1,9 +1,12 @@
 /* What all parts of a backup or a restore share on the worker, and how they call the leader. */
 
+import { OUTAGE_PAUSES_MS } from '../../backups/object-store.js';
 import { isRequestAtFault } from '../../client/transport/response.js';
 import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
 import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
+import { QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import { pause } from '../../shared/clock.js';
 import { callLeader, type LeaderAccess } from '../connection/call-leader.js';
 import { CALL_TIMEOUT_MS } from '../connection/port.js';
 import type { Executor, ExecutorHooks } from '../executors/executor.js';
@@ -13,7 +16,7 @@ import type { InstanceHost } from '../services/instance.js';
 import type { StagedVolumes } from '../volumes/staged-volumes.js';
 import type { Volumes } from '../volumes/volumes.js';
 
-/** A store may take this long to join the parts of a large object. */
+/** A step that takes longer is sent again, and then waits for the work that is under way. */
 const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
 
 /** What the worker gives to an attempt that backs up or restores volumes. */
@@ -69,18 +72,42 @@ export function announce({ hooks }: VolumeTaskContext, text: string): void {
   hooks.output.write('stdout', Buffer.from(`${text}\n`));
 }
 
+/** Throws `error` instead if the retries are used up, or if the attempt is being stopped. */
+export async function waitToRetry(
+  { leader, signal }: VolumeTaskContext,
+  failures: number,
+  error: unknown,
+): Promise<void> {
+  const pauseMs = OUTAGE_PAUSES_MS[failures];
+  if (pauseMs === undefined || signal.aborted) throw error;
+  await pause(leader.clock, pauseMs, signal);
+}
+
 /**
  * Asks the leader to do its part of one step, such as signing the URL for an upload. Waits for a
- * leader if there is none. Rejects if the leader or the store refuses the step.
+ * leader if there is none, and outlasts a short outage of the store. Rejects if the leader or the
+ * store refuses the step.
  */
 export async function takeStep<Step extends VolumeStep>(
-  { leader, assignment, signal }: VolumeTaskContext,
+  context: VolumeTaskContext,
   step: Step,
 ): Promise<StepResults[Step['type']]> {
+  const { leader, assignment, signal } = context;
   const body = { task: assignment.taskId, epoch: assignment.epoch, step };
-  const response = await callLeader(leader, 'takeVolumeStep', { query: {}, body }, signal, {
-    timeoutMs: STEP_TIMEOUT_MS,
-    isFinal: (code) => isRequestAtFault(code) || code.startsWith('store') || code === 'internal',
-  });
-  return response as StepResults[Step['type']];
+
+  for (let failures = 0; ; failures++) {
+    try {
+      const response = await callLeader(leader, 'takeVolumeStep', { query: {}, body }, signal, {
+        timeoutMs: STEP_TIMEOUT_MS,
+        isFinal: (code) =>
+          isRequestAtFault(code) || code.startsWith('store') || code === 'internal',
+      });
+      return response as StepResults[Step['type']];
+    } catch (error) {
+      const isOutage = error instanceof QuorateError && error.code === 'storeUnreachable';
+      // An abort only tidies up after a failure, and must not delay the report of that failure.
+      if (!isOutage || step.type === 'abortBackup') throw error;
+      await waitToRetry(context, failures, error);
+    }
+  }
 }

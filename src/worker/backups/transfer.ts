@@ -8,14 +8,12 @@ import type { Transform } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Part } from '../../backups/object-store.js';
+import { describeRefusal } from '../../backups/s3-errors.js';
 import { PART_BYTES, splitIntoParts } from '../../backups/upload.js';
-import { pause } from '../../shared/clock.js';
-import { takeStep, type VolumeTaskContext } from './context.js';
+import { takeStep, type VolumeTaskContext, waitToRetry } from './context.js';
 
 const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PARTS = 10_000;
-/** The pauses before a request is repeated. Together they outlast the restart of a store. */
-const RETRY_PAUSES_MS = [0, 500, 2000, 5000, 15_000];
 /** PERF: every chunk is a message to the thread that encrypts, so large chunks are cheaper. */
 export const CHUNK_BYTES = 256 << 10;
 
@@ -48,19 +46,10 @@ async function send(
 
   const { statusCode = 0 } = response;
   if (statusCode < 300) return response;
-  const code = /<Code>(\w+)</.exec(await text(response))?.[1] ?? '';
-  throw new Error(`the store at ${host} has answered with the status ${statusCode} ${code}`.trim());
-}
-
-/** Throws `error` instead if the retries are used up, or if the attempt is being stopped. */
-async function waitToRetry(
-  { leader, signal }: VolumeTaskContext,
-  failures: number,
-  error: unknown,
-): Promise<void> {
-  const pauseMs = RETRY_PAUSES_MS[failures];
-  if (pauseMs === undefined || signal.aborted) throw error;
-  await pause(leader.clock, pauseMs, signal);
+  const reason = describeRefusal(url, await text(response), response.headers.date);
+  throw new Error(
+    `the store at ${host} has answered with the status ${statusCode} ${reason}`.trim(),
+  );
 }
 
 /** Returns the ETag, by which the store will recognize the part when it joins the parts. */

@@ -7,6 +7,8 @@ import { buffer } from 'node:stream/consumers';
 import {
   CreateBucketCommand,
   DeleteObjectCommand,
+  PutBucketLifecycleConfigurationCommand,
+  PutBucketVersioningCommand,
   PutObjectCommand,
   PutObjectLockConfigurationCommand,
 } from '@aws-sdk/client-s3';
@@ -293,6 +295,45 @@ for (const kind of STORE_KINDS)
       proxy.decide = (request) => (request.startsWith('DELETE') ? 'deny' : 'pass');
       t.match(await probeStore(store, 'one', systemRandom), /may not delete/);
     });
+
+    if (kind === 'minio')
+      await t.test(
+        'a versioned bucket gives a warning until it has a lifecycle rule',
+        async (t) => {
+          const Bucket = 'versioned';
+          const { s3 } = realStore;
+          await s3.send(new CreateBucketCommand({ Bucket }));
+          await s3.send(
+            new PutBucketVersioningCommand({
+              Bucket,
+              VersioningConfiguration: { Status: 'Enabled' },
+            }),
+          );
+          const store = await open('', { to: `s3://${Bucket}/production` });
+          const probe = () => probeStore(store, 'one', systemRandom);
+          const expireBelow = (Prefix: string) => {
+            const expiration = { NoncurrentVersionExpiration: { NoncurrentDays: 7 } };
+            const Rules = [
+              { ID: 'old', Status: 'Enabled' as const, Filter: { Prefix }, ...expiration },
+            ];
+            return s3.send(
+              new PutBucketLifecycleConfigurationCommand({
+                Bucket,
+                LifecycleConfiguration: { Rules },
+              }),
+            );
+          };
+
+          proxy.decide = (request) => (/\?(versioning|lifecycle)/.test(request) ? 'deny' : 'pass');
+          t.match(await probe(), /NoncurrentVersionExpiration/, 'without further permissions');
+
+          proxy.decide = () => 'pass';
+          await expireBelow('logs/');
+          t.match(await probe(), /frees no space/);
+          await expireBelow('prod');
+          t.equal(await probe(), null);
+        },
+      );
 
     if (kind === 'minio')
       await t.test('a bucket with Object Lock takes backups', async (t) => {

@@ -372,3 +372,49 @@ t.test(
     await t.resolves(client.volumes.restore(plan, { recoveryKeys: [newKey] }));
   },
 );
+
+t.test(
+  'backups outlast a busy store, and a refused download names the store',
+  OPTIONS,
+  async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const { client } = cluster;
+    const notes = createNotes(t, cluster);
+    const { proxy, keyFile } = await addStore(t, cluster, 'minio');
+    await notes.startWorker('w1');
+    await notes.apply();
+    await Promise.all(['notes.db', 'notes.files'].map((name) => waitForBackup(cluster, name)));
+
+    /** Each kind of request fails more often than the three times that the SDK sends it. */
+    const failAtFirst = (...patterns: RegExp[]) => {
+      const remaining = new Map(patterns.map((pattern) => [pattern, 4]));
+      proxy.decide = (request) => {
+        const [pattern, count] = [...remaining].find(([each]) => each.test(request)) ?? [];
+        if (!pattern || !count) return 'pass';
+        remaining.set(pattern, count - 1);
+        return 'busy';
+      };
+      return () => [...remaining.values()];
+    };
+
+    const countForVolume = failAtFirst(/^POST .*\?uploads/, /^POST .*uploadId=/, /^PUT .*\.json/);
+    await client.volumes.backup('notes.db');
+    const tasks = await client.listTasks({ kind: 'backup' });
+    t.same(
+      tasks.filter(({ attempts }) => attempts.length > 1),
+      [],
+      'no dump was made twice',
+    );
+    t.same(countForVolume(), [0, 0, 0]);
+
+    const countForState = failAtFirst(/^PUT .*\/state\/.*\.age/);
+    await client.backups.create();
+    t.same(countForState(), [0]);
+
+    proxy.decide = (request) => (/^GET .*\.age/.test(request) ? 'deny' : 'pass');
+    t.match(await cluster.cli('backup', 'verify', '--recovery-key-file', keyFile), {
+      code: 1,
+      stderr: /may not read objects.*403 AccessDenied/,
+    });
+  },
+);

@@ -462,3 +462,29 @@ t.test('nor does a shorter `every` of the role execute push out all backups', as
   for (let count = 0; count < 3; count++) await backUp(cluster);
   t.ok((await listBackupIds(cluster)).includes(good));
 });
+
+t.test('a repeated step waits for the store that is still joining the parts', async (t) => {
+  const cluster = await open({ db: DUMP });
+  const task = must(findBackupTask(cluster), 'the backup has a task');
+  const { bucket } = cluster.sim;
+  const written: string[] = [];
+  bucket.set = (key, bytes) => {
+    written.push(key);
+    return Map.prototype.set.call(bucket, key, bytes);
+  };
+
+  const step = {
+    type: 'finishBackup',
+    uploadId: 'upload',
+    etags: ['etag'],
+    content: 'dump.gz',
+    recipient: toRecipient(KEY.publicKey),
+    sha256: 'a'.repeat(64),
+    bytes: 500,
+    plainBytes: 1000,
+  };
+  const input = { ...named('w1'), body: { task: task.id, epoch: task.status.epoch, step } };
+  await Promise.all([cluster.call('takeVolumeStep', input), cluster.call('takeVolumeStep', input)]);
+
+  t.equal(written.filter((key) => key.endsWith('.age')).length, 1);
+});

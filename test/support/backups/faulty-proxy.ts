@@ -5,9 +5,10 @@ import type { AddressInfo } from 'node:net';
 
 /**
  * pass: forward the request. cut: close the connection. hang: never answer. deny: answer
- * AccessDenied. loseAnswer: let the store carry out the request, and then close the connection.
+ * AccessDenied. busy: answer 503.
+ * loseAnswer: let the store carry out the request, and then close the connection.
  */
-export type Fault = 'pass' | 'cut' | 'hang' | 'deny' | 'loseAnswer';
+export type Fault = 'pass' | 'cut' | 'hang' | 'deny' | 'busy' | 'loseAnswer';
 
 export interface FaultyProxy {
   readonly endpoint: string;
@@ -28,6 +29,8 @@ export async function startFaultyProxy(
     if (fault === 'cut') return void request.socket.destroy();
     if (fault === 'deny')
       return void request.resume().once('end', () => response.writeHead(403).end(DENIED));
+    if (fault === 'busy')
+      return void request.resume().once('end', () => response.writeHead(503).end());
 
     const onAnswer = (answer: IncomingMessage): void => {
       if (fault === 'loseAnswer') answer.resume().once('end', () => request.socket.destroy());

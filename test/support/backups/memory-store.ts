@@ -23,6 +23,10 @@ export function createMemoryStore(objects: Map<string, Uint8Array>): ObjectStore
     },
     put: async (key, { bytes }) => void objects.set(key, Buffer.from(bytes)),
     delete: async (key) => void objects.delete(key),
+    async probeDeletion(key) {
+      objects.delete(key);
+      return { keepsData: false };
+    },
     createUpload: unsupported,
     uploadPart: unsupported,
     completeUpload: async (key, _uploadId, _etags, bytes) =>

@@ -7,7 +7,7 @@ import {
   describeBackups,
   listBackups,
 } from '../../../../backups/catalog.js';
-import { readEncrypted } from '../../../../backups/download.js';
+import { openEncrypted } from '../../../../backups/download.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
 import type { BackupRef } from '../../../../model/backups/store.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -126,11 +126,23 @@ export function backupHandlers(options: HandlersOptions) {
   });
 }
 
-/** Opens its own store, because a download may take longer than `withStore` allows. */
-async function* streamStoredBackup(options: HandlersOptions, ref: BackupRef, signal: AbortSignal) {
+/**
+ * Opens its own store, because a download may take longer than `withStore` allows. Resolves only
+ * when the store has begun to send, because a response that has begun cannot carry an error.
+ */
+async function streamStoredBackup(options: HandlersOptions, ref: BackupRef, signal: AbortSignal) {
   const store = await openClusterStore(options.replica.state, { signal }, options.openStore);
   try {
-    yield* readEncrypted(store, ref);
+    return closeAfter(await openEncrypted(store, ref), store);
+  } catch (error) {
+    store.close();
+    throw error;
+  }
+}
+
+async function* closeAfter(bytes: AsyncIterable<Uint8Array>, store: ObjectStore) {
+  try {
+    yield* bytes;
   } finally {
     store.close();
   }

@@ -64,6 +64,12 @@ const conflict = (reason: string): QuorateError => new QuorateError('volumeConfl
 
 export function volumeTaskHandlers(options: HandlersOptions) {
   const { replica } = options;
+  /**
+   * The steps `finishBackup` that are under way, by task and epoch. A store can take longer to join
+   * the parts than a worker waits, and a repeated step must not make the store begin again.
+   */
+  const finishing = new Map<string, Promise<object>>();
+
   return implement({
     takeVolumeStep: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
@@ -77,7 +83,14 @@ export function volumeTaskHandlers(options: HandlersOptions) {
         throw conflict(`task ${task.id} no longer backs up or restores a volume`);
 
       const test = record.test?.taskId === task.id ? record.test : null;
-      return takeStep({ options, task, epoch: task.status.epoch, record, test }, body.step);
+      const attempt = { options, task, epoch: task.status.epoch, record, test };
+      if (body.step.type !== 'finishBackup') return takeStep(attempt, body.step);
+
+      const key = `${task.id} ${attempt.epoch}`;
+      const finished =
+        finishing.get(key) ?? takeStep(attempt, body.step).finally(() => finishing.delete(key));
+      finishing.set(key, finished);
+      return finished;
     },
   });
 }

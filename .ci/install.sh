@@ -61,11 +61,30 @@ install_tools() {
   REQUIRED_TOOLS+=' traefik podman actionlint test_python wagtail'
 }
 
+# Unpacks the Docker of Debian's unstable suite, which has the containerd image store. apt gets lists
+# of its own for that, so the machine's sources and packages stay as they are.
+install_new_docker() {
+  local apt=$scratch/new-docker-apt mirror package
+  mkdir -p "$apt/lists/partial" "$apt/parts"
+  apt-get update -qq
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Origin: Debian' | sed -n 1p)
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >"$apt/sources.list"
+  local options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o "Dir::Etc::SourceParts=$apt/parts"
+    -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt")
+  apt-get "${options[@]}" update
+  (cd "$apt" && apt-get "${options[@]}" download docker.io/sid containerd/sid)
+
+  export NEW_DOCKER=$scratch/new-docker
+  for package in "$apt"/*.deb; do dpkg-deb -x "$package" "$NEW_DOCKER"; done
+}
+
 # The further programs of the gate and the rotation.
 install_nightly_tools() {
   install_from_debian wine=wine /usr/lib/wine/wine64=wine64 qemu-system-x86_64=qemu-system-x86 \
     mkfs.ext4=e2fsprogs containerd=containerd /usr/lib/cni/bridge=containernetworking-plugins \
     nft=nftables strace=strace redis-server=redis-server git=git docker-compose=docker-compose
+  install_new_docker
+  REQUIRED_TOOLS+=' new_docker'
   install_from_conda_forge nightly etcd gitea coredns kubernetes-server=1.34 kubernetes-client
   PATH=$PATH:$scratch/nightly/bin
   install_from_debian prometheus-alertmanager=prometheus-alertmanager

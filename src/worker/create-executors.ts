@@ -7,7 +7,7 @@ import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
 import type { Logger } from '../shared/logger.js';
 import type { WorkerContext } from './context.js';
 import { type CreatedHandlers, createHandlers } from './create-handlers.js';
-import { findDockerSocket } from './executors/docker/docker-config.js';
+import { findDockerSocket, parseDockerHost } from './executors/docker/docker-config.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
 import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.js';
 import { ExecExecutor } from './executors/exec/exec.js';
@@ -56,10 +56,12 @@ function checkExecutorOptions({
   maxProcesses = DEFAULT_MAX_PROCESSES,
   exec,
   containers,
+  dockerHost,
 }: WorkerOptions): void {
   if (!Number.isInteger(maxProcesses) || maxProcesses < 1)
     throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
   if (typeof containers === 'object') containers.grants?.forEach(requireValidGrant);
+  if (dockerHost !== undefined) parseDockerHost(dockerHost);
   if (exec) rejectOnWindows('exec', 'programs');
   if (containers) rejectOnWindows('containers', 'containers');
 }
@@ -186,7 +188,8 @@ export function createContainerExecutor(
   const isAllowedByDefault = options.exec !== false && runsProgramsByDefault(options);
   const { containers = isAllowedByDefault } = options;
   const isWanted = containers !== false && options.executors === undefined;
-  const socket = options.dockerHost ?? findDockerSocket();
+  const socket =
+    options.dockerHost === undefined ? findDockerSocket() : parseDockerHost(options.dockerHost);
   if (!isWanted || socket === null) return null;
 
   // These are only numbers for the container executor, which does not use `openLimits`.

@@ -105,7 +105,7 @@ export interface WorkerOptions {
    */
   readonly containers?: boolean | ContainerPolicy;
   /**
-   * The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's.
+   * The engine's socket, as a path or `unix:///PATH`. Default: DOCKER_HOST, else Docker's or Podman's.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly dockerHost?: string;

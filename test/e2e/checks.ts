@@ -76,17 +76,46 @@ function readsPages(file: string): boolean {
   return /\.md'|(pages|runbook)\.js'/.test(source);
 }
 
-const onPodman = (name: string, names: readonly string[]): Member => ({
+const ENGINES = {
+  podman: { title: 'Podman', tools: ['root', 'podman'] },
+  containerd: {
+    title: "Docker's containerd image store",
+    tools: ['root', 'dockerd', 'NEW_DOCKER'],
+  },
+};
+
+const onEngine = (
+  engine: keyof typeof ENGINES,
+  name: string,
+  names: readonly string[],
+): Member => ({
   name,
-  what: `These tests of containers pass on Podman: ${names.join(', ')}.`,
+  what: `These tests of containers pass on ${ENGINES[engine].title}: ${names.join(', ')}.`,
   guards: ['src/worker/executors/docker', 'test/support/containers'],
   command: runTests(
     names.map((test) => listFiles().find((file) => file.endsWith(`/${test}.test`)) ?? test),
     { concurrency: 3 },
   ),
-  env: { TAP_TIMEOUT: '400', TEST_ENGINE: 'podman' },
-  tools: ['root', 'podman'],
+  env: { TAP_TIMEOUT: '400', TEST_ENGINE: engine },
+  tools: ENGINES[engine].tools,
 });
+
+const listEngineMembers = (engine: keyof typeof ENGINES): Member[] => [
+  onEngine(engine, 'basics', ['containers', 'instances', 'images', 'engine-options']),
+  onEngine(engine, 'features', [
+    'contract',
+    'stopped-containers',
+    'engine-stops',
+    'health-commands',
+    'exclusive',
+    'exec',
+    'service-config',
+    'services/volumes',
+    'backups/volumes',
+    'volume-owners',
+    'usage',
+  ]),
+];
 
 export const listParts: ListParts = (size) => [
   {
@@ -157,21 +186,15 @@ export const listParts: ListParts = (size) => [
     name: 'podman',
     what: 'The tests of containers pass on Podman.',
     tier: 'gate',
+    members: listEngineMembers('podman'),
+  },
+  {
+    name: 'containerd',
+    what: 'The tests of containers pass on a newer Docker with the containerd image store.',
+    tier: 'gate',
     members: [
-      onPodman('basics', ['containers', 'instances', 'images', 'engine-options']),
-      onPodman('features', [
-        'contract',
-        'stopped-containers',
-        'engine-stops',
-        'health-commands',
-        'exclusive',
-        'exec',
-        'service-config',
-        'services/volumes',
-        'backups/volumes',
-        'volume-owners',
-        'usage',
-      ]),
+      ...listEngineMembers('containerd'),
+      onEngine('containerd', 'pins', ['image-pins', 'preflights']),
     ],
   },
 ];

@@ -56,6 +56,21 @@ export type EngineKind = 'docker' | 'podman';
 export const ENGINE: EngineKind = process.env['TEST_ENGINE'] === 'podman' ? 'podman' : 'docker';
 
 /**
+ * `TEST_ENGINE=containerd` runs the tests on a newer Docker with the containerd image store. Its
+ * packages are unpacked in the folder NEW_DOCKER (.ci/install.sh).
+ */
+export const HAS_CONTAINERD_STORE = process.env['TEST_ENGINE'] === 'containerd';
+const NEW_DOCKER = process.env['NEW_DOCKER'];
+const DOCKERD = HAS_CONTAINERD_STORE
+  ? [
+      'env',
+      `PATH=${NEW_DOCKER}/usr/sbin:${NEW_DOCKER}/usr/bin:${process.env['PATH']}`,
+      'dockerd',
+      '--feature=containerd-snapshotter=true',
+    ]
+  : ['dockerd'];
+
+/**
  * A private container engine in its own namespaces. Its containers have no network access, and
  * close() kills everything it started. Needs root and Debian's docker.io package, whose `docker`
  * command also talks to Podman, but no registry.
@@ -72,6 +87,7 @@ export class PrivateEngine {
   /** Why this machine cannot run an engine, or null if it can. */
   static missing(kind = ENGINE): string | null {
     if (kind === 'podman' && findPodman() === null) return 'podman is not installed';
+    if (HAS_CONTAINERD_STORE && !NEW_DOCKER) return 'NEW_DOCKER is not set';
     if (process.getuid?.() !== 0) return 'a Docker engine needs root';
     if (spawnSync('unshare', ['--net', '--pid', '--fork', '--mount-proc', 'true']).status !== 0)
       return 'a Docker engine needs the right to create namespaces';
@@ -175,7 +191,7 @@ export class PrivateEngine {
     const ownSocket = this.#isSocketActivated ? null : this.socket;
     const daemon =
       this.kind === 'docker'
-        ? [...holder, 'dockerd', ...pathArgs, ...settingArgs]
+        ? [...holder, ...DOCKERD, ...pathArgs, ...settingArgs]
         : [...holder, ...configurePodman(this.folder, ownSocket, this.podmanFirewall)];
     await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
 
@@ -275,6 +291,25 @@ export class PrivateEngine {
     };
     writeFileSync(at('registry.yml'), JSON.stringify(config));
     return at('registry.yml');
+  }
+
+  /**
+   * Starts a proxy in front of that registry, which answers each request for a blob with `status`
+   * while the file `flag` exists. Resolves to the proxy's address.
+   */
+  async startFailingRegistry(status: number, flag: string): Promise<string> {
+    const port = 5000 + status;
+    const script = `http.createServer((request, response) => {
+      const { url, method, headers } = request;
+      if (url.includes('/blobs/') && fs.existsSync('${flag}'))
+        return response.writeHead(${status}).end('try again');
+      request.pipe(http.request('http://${REGISTRY}' + url, { method, headers }, (answer) =>
+        answer.pipe(response.writeHead(answer.statusCode, answer.headers))));
+    }).listen(${port}, '127.0.0.1')`;
+    const listens = `until ss -ltn | grep -q :${port}; do kill -0 $! || exit 1; sleep 0.05; done`;
+    const start = `"$0" -e "$1" > /dev/null 2>&1 & ${listens}`;
+    await this.#inside(['sh', '-c', start, process.execPath, script]);
+    return `127.0.0.1:${port}`;
   }
 
   /** Starts a registry that accepts connections and never responds. Resolves to its address. */

@@ -17,7 +17,7 @@ import { recoverSecrets } from '../../resources/resolve-run.js';
 import type { AdoptedAttempt } from '../executor.js';
 import type { ContainerSummary } from './api-types.js';
 import type { DockerClient } from './client.js';
-import { findDigest } from './images/image.js';
+import type { PulledImages } from './images/cleanup.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { fetchValueFile } from './results-archive.js';
 
@@ -79,6 +79,7 @@ export function parseLabels(labels: ContainerSummary['Labels']): LabelledAttempt
  */
 export async function recoverAttempt(
   docker: DockerClient,
+  images: PulledImages,
   id: string,
   { assignment, resources }: LabelledAttempt,
   policy: ContainerPolicy,
@@ -93,7 +94,7 @@ export async function recoverAttempt(
 
   // A restart in place must run the same image, wherever its tag points by then.
   const imageDigest =
-    instance?.imageDigest ?? findDigest(run.image, await docker.inspectImage(Image));
+    instance?.imageDigest ?? (await images.pin(run.image, await docker.inspectImage(Image)));
   const env = Object.fromEntries(Config.Env.map(splitAtFirstEquals));
   const { secrets, files } = await readSecretsAndFiles(docker, id, assignment, env);
 

@@ -1,8 +1,13 @@
 /** The parts of the Docker Engine API's responses that the worker reads. */
 
 export interface EngineInfo {
-  /** The directory in which the engine keeps images and containers. */
+  /** The engine's own directory, which has the images unless containerd keeps them. */
   readonly DockerRootDir: string;
+  /** The storage driver, or with the containerd image store the snapshotter. */
+  readonly Driver?: string;
+  /** Pairs of a name and a value. */
+  readonly DriverStatus?: readonly (readonly string[])[] | null;
+  readonly Containerd?: { readonly Address?: string };
   readonly MemoryLimit?: boolean;
   readonly LiveRestoreEnabled?: boolean;
   readonly CgroupDriver?: string;
@@ -73,6 +78,8 @@ export interface ImageDetails {
   readonly RepoTags?: readonly string[] | null;
   /** Each entry has the form REPOSITORY@DIGEST. */
   readonly RepoDigests?: readonly string[] | null;
+  /** Where the image was pulled from or pushed to. Only newer releases of Docker 29 say this. */
+  readonly Identity?: { readonly Pull?: readonly { readonly Repository?: string }[] } | null;
   readonly Config?: {
     readonly Shell?: readonly string[];
     /** The keys are the paths that the image declares with VOLUME. */

@@ -47,13 +47,7 @@ import { toErrorOutcome } from './exits/error-outcome.js';
 import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.js';
 import { countMachineOomKills } from './exits/oom-kills.js';
 import { withMark } from './exits/stop-marks.js';
-import {
-  findDigest,
-  findHealthCheck,
-  listExposedPorts,
-  listImageVolumes,
-  pinImage,
-} from './images/image.js';
+import { findHealthCheck, listExposedPorts, listImageVolumes, pinImage } from './images/image.js';
 import { ContainerOutput } from './logs/output.js';
 import { checkCreated } from './preflight.js';
 import { RestartWatch } from './restart-watch.js';
@@ -410,7 +404,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   #outcomeWithoutStart(id: string): ExecutionOutcome | Promise<ExecutionOutcome> {
     const { preflight } = this.#assignment;
-    if (preflight) return checkCreated(this.#context.docker, id, this.#run, preflight);
+    if (preflight) return checkCreated(this.#context, id, this.#run, preflight);
     return createOutcome('succeeded', {});
   }
 
@@ -484,12 +478,13 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   async #reportStart(id: string): Promise<void> {
-    const { docker, network } = this.#context;
+    const { docker, images, network } = this.#context;
     const { onStarted } = this.#hooks;
     if (onStarted === undefined) return;
 
     const { Image, NetworkSettings } = await docker.inspect(id);
     const image = await docker.inspectImage(Image);
+    const imageDigest = await images.pin(this.#run.image, image);
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
     if (address !== null) await network?.onStarted(address);
 
@@ -497,7 +492,7 @@ export class ContainerAttempt implements RunningAttempt {
       exec: (...check) => this.#runCheck(id, ...check),
       address,
       setHealthy: (isHealthy) => network?.setHealthy(isHealthy ? address : null),
-      imageDigest: findDigest(this.#run.image, image),
+      imageDigest,
       imageVolumes: listImageVolumes(image),
       exposedPorts: listExposedPorts(image),
       healthCheck: findHealthCheck(image),

@@ -98,6 +98,9 @@ const EXITED_STATES: readonly ContainerState['Status'][] = [
   'removing',
   'dead',
 ];
+const MISSING_IMAGE = /not found|unknown|denied|does not exist/i;
+/** containerd adds the word `unknown` to a status such as `503 Service Unavailable`. */
+const REGISTRY_OUTAGE = /\b(408|429|5\d\d) [A-Z]|toomanyrequests/;
 const MAX_UNMOUNT_WAIT_MS = 5000;
 const UNMOUNT_POLL_MS = 50;
 const MAX_LINE_BYTES = 16 << 20;
@@ -535,7 +538,7 @@ export class DockerClient {
     );
 
     if (error === undefined) return;
-    const isMissing = /not found|unknown|denied|does not exist/i.test(error);
+    const isMissing = MISSING_IMAGE.test(error) && !REGISTRY_OUTAGE.test(error);
     throw new DockerApiError(isMissing ? 404 : 500, error);
   }
 
@@ -579,18 +582,30 @@ export class DockerClient {
   }
 
   /**
-   * Returns the name under which the engine knows an image. Podman forgets REPOSITORY@DIGEST when
-   * the tag moves to another image, so on Podman such a name is replaced by the image's id.
+   * Returns the name under which the engine knows an image. Podman and Docker's containerd store
+   * forget REPOSITORY@DIGEST when the tag moves to another image, so there such a name is replaced
+   * by the image's id.
    */
   async toLocalName(image: string): Promise<string> {
     const { digest } = splitImageName(image);
-    if (digest === null || !(await this.isPodman())) return image;
+    if (digest === null) return image;
+
+    if (!(await this.isPodman())) {
+      if ((await this.inspectImage(image)).Id !== undefined) return image;
+      // In the containerd store, the digest is the image's id.
+      return (await this.inspectImage(digest)).Id ?? image;
+    }
+
     const filters = JSON.stringify({ digest: [digest] });
     const [found] = await this.#get<ImageDetails[]>(`${LIBPOD}/images/json`, {
       all: true,
       filters,
     });
     return found?.Id ?? image;
+  }
+
+  async tagImage(id: string, repo: string, tag: string): Promise<void> {
+    await this.#request((docker) => docker.getImage(id).tag({ repo, tag }));
   }
 
   /**

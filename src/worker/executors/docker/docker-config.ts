@@ -62,6 +62,17 @@ export function parseConfig(text: string, source: string): object {
   }
 }
 
+const fromUnixUrl = (url: string): string | null =>
+  url.startsWith('unix://') ? url.slice('unix://'.length) : null;
+
+/** Takes a path, or a URL as in DOCKER_HOST. Throws `invalidConfig` unless it names a Unix socket. */
+export function parseDockerHost(host: string): string {
+  const path = /^\w+:\/\//.test(host) ? fromUnixUrl(host) : host;
+  if (path) return path;
+  const message = `dockerHost (--docker-host): the worker reaches its engine only through a local socket, so write a path or unix:///PATH, and not ${JSON.stringify(host)}`;
+  throw Object.assign(new Error(message), { code: 'invalidConfig' });
+}
+
 /**
  * Finds the engine's socket. If DOCKER_HOST is set, it decides, and the result is null unless it
  * names a Unix socket. Otherwise the function tries Docker's current context, and then the usual
@@ -69,11 +80,10 @@ export function parseConfig(text: string, source: string): object {
  */
 export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
   const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
-  if (dockerHost !== '')
-    return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
+  if (dockerHost !== '') return fromUnixUrl(dockerHost);
 
-  const contextHost = findContextHost(environment);
-  if (contextHost.startsWith('unix://')) return contextHost.slice('unix://'.length);
+  const contextSocket = fromUnixUrl(findContextHost(environment));
+  if (contextSocket !== null) return contextSocket;
 
   const userSockets =
     runtimeDir === ''

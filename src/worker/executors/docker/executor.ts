@@ -56,6 +56,7 @@ import { DEFAULT_STOP_SECONDS } from './create-request.js';
 import { ExitWatch } from './exits/process-exit.js';
 import { renameKeepingMark, type StopMark } from './exits/stop-marks.js';
 import { PulledImages } from './images/cleanup.js';
+import { findImageDirectory } from './images/directory.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
@@ -461,7 +462,7 @@ export class ContainerExecutor implements Executor {
   async #readInfo(): Promise<void> {
     const { logger, onChange } = this.#options;
     const info = await this.#docker.getInfo().catch(() => null);
-    this.dataDir = info?.DockerRootDir ?? null;
+    this.dataDir = info && (await findImageDirectory(info));
     if (info === null || limitsMemory(info) === this.limitsMemory) return;
 
     this.limitsMemory = limitsMemory(info);
@@ -501,7 +502,13 @@ export class ContainerExecutor implements Executor {
       // Rename the container, so that the reaper of the earlier process does not remove it.
       const name = this.#containerName(labelled.assignment);
       const stopMark = await renameKeepingMark(this.#docker, Id, name);
-      const { assignment, resources } = await recoverAttempt(this.#docker, Id, labelled, policy);
+      const { assignment, resources } = await recoverAttempt(
+        this.#docker,
+        this.images,
+        Id,
+        labelled,
+        policy,
+      );
 
       this.#adoptedClusterId = Labels[CLUSTER_LABEL] ?? '';
       this.#recovered.set(assignment.epoch, { id: Id, stopMark });

@@ -7,9 +7,8 @@ import type { PreflightOptions } from '../../../model/service.js';
 import type { ContainerRun } from '../../../model/task.js';
 import { isInVolume } from '../../../model/workflow-parameters.js';
 import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
-import type { DockerClient } from './client.js';
+import type { AttemptContext } from './context.js';
 import { findStartProblem, readEntry } from './images/executables.js';
-import { findDigest } from './images/image.js';
 import { findUser } from './results-archive.js';
 
 /** Modes such as `host` and `container:NAME` do not name a network that could be missing. */
@@ -22,7 +21,7 @@ const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
  * as a missing network or program. Throws the engine's errors.
  */
 export async function checkCreated(
-  docker: DockerClient,
+  { docker, images }: Pick<AttemptContext, 'docker' | 'images'>,
   id: string,
   { image, network, mounts = [] }: ContainerRun,
   { programs, targets }: PreflightOptions,
@@ -58,6 +57,6 @@ export async function checkCreated(
   }
 
   // The preflight's output tells the leader exactly which image was checked.
-  const output = findDigest(image, await docker.inspectImage(Image)) ?? '';
+  const output = (await images.pin(image, await docker.inspectImage(Image))) ?? '';
   return createOutcome('succeeded', { output });
 }

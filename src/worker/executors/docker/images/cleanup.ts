@@ -9,6 +9,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { replaceFileSync } from '../../../../../storage/files.js';
+import { LOCAL_IMAGE_PREFIX } from '../../../../model/services/local-images.js';
 import type { MonotonicTime, WallTime } from '../../../../model/time.js';
 import {
   MAX_REPORTED_IMAGES,
@@ -20,6 +21,8 @@ import type { Logger } from '../../../../shared/logger.js';
 import type { ImageDetails } from '../api-types.js';
 import type { DockerClient } from '../client.js';
 import type { ImageAdvisor } from './advisor.js';
+import { findDigest } from './image.js';
+import { keepBuild } from './kept-builds.js';
 
 interface PulledImage {
   /**
@@ -85,6 +88,8 @@ export class PulledImages {
   readonly #docker: DockerClient;
   readonly #options: Options;
   readonly #byId = new Map<string, PulledImage>();
+  /** By repository, the id of the last pull that has led to an image of somebody else. */
+  readonly #foreignPulls = new Map<string, string>();
   #file: string | undefined;
   /** When `removeOld` may run again. */
   #nextPassAt = Number.NEGATIVE_INFINITY;
@@ -144,12 +149,32 @@ export class PulledImages {
     if (Id === undefined) return;
     const known = this.#byId.get(Id)?.names;
     const belongsToOthers = known === undefined && before.some((image) => image.Id === Id);
-    if (belongsToOthers) return;
+    if (belongsToOthers) {
+      this.#foreignPulls.set(toRepository(name), Id);
+      return;
+    }
 
     const allNames = [...(known ?? []), name, ...(RepoDigests ?? [])];
     const names = [...new Set(allNames.map(normalizeImageName))];
     this.#byId.set(Id, { names, usedAt: this.#options.clock.nowMs() });
     if (names.length !== known?.length) this.#save();
+  }
+
+  /** Whether the worker has pulled the image with this id from the repository of `name`. */
+  #wasPulled(id: string, name: string): boolean {
+    const repository = toRepository(name);
+    const repositories = this.#byId.get(id)?.names.map(toRepository) ?? [];
+    return repositories.includes(repository) || this.#foreignPulls.get(repository) === id;
+  }
+
+  /**
+   * Returns the digest or the local id to which a service is pinned, if the service has got this
+   * image under `name`. No registry could replace a local image, so that image is also kept.
+   */
+  async pin(name: string, image: ImageDetails): Promise<string | null> {
+    const pin = findDigest(name, image, this.#wasPulled(image.Id ?? '', name));
+    if (pin?.startsWith(LOCAL_IMAGE_PREFIX)) await keepBuild(this.#docker, name, image);
+    return pin;
   }
 
   /**

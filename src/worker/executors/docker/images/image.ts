@@ -31,19 +31,37 @@ export const isSha256 = (text: string): boolean => /^sha256:[0-9a-f]{64}$/.test(
 
 const toShortName = (name: string): string => omitDefaultRegistry(splitImageName(name).repository);
 
+/** Only Docker's containerd image store uses an image's digest as its id. */
+export const isInContainerdStore = ({ Id, RepoDigests }: ImageDetails): boolean =>
+  (RepoDigests ?? []).some((reference) => splitImageName(reference).digest === Id);
+
 /**
  * Returns the image's digest in the repository of `name`. An image without such a digest is
- * identified by its local id instead. Returns null if there is no valid digest or id.
+ * identified by its local id instead. Returns null if there is no valid digest or id. `wasPulled`
+ * says whether this worker has pulled the image from that repository.
  */
-export function findDigest(name: string, { Id, RepoDigests }: ImageDetails): string | null {
-  // Podman also gives a digest to locally built images, under a name that no registry serves.
-  const pulled = RepoDigests?.find(
-    (reference) =>
-      !reference.startsWith('localhost/') && toShortName(reference) === toShortName(name),
-  );
-  const digest = splitImageName(name).digest ?? splitImageName(pulled ?? '').digest;
+export function findDigest(name: string, image: ImageDetails, wasPulled = false): string | null {
+  const digest = splitImageName(name).digest ?? findRegistryDigest(name, image, wasPulled);
   if (digest !== null) return isSha256(digest) ? digest : null;
-  return isSha256(Id ?? '') ? LOCAL_IMAGE_PREFIX + Id : null;
+  return isSha256(image.Id ?? '') ? LOCAL_IMAGE_PREFIX + image.Id : null;
+}
+
+function findRegistryDigest(name: string, image: ImageDetails, wasPulled: boolean): string | null {
+  const isSameRepository = (other = ''): boolean => toShortName(other) === toShortName(name);
+
+  // The containerd store lists a digest for every image, even if no registry has that image.
+  if (isInContainerdStore(image)) {
+    const isInRegistry = image.Identity?.Pull?.some(({ Repository }) =>
+      isSameRepository(Repository),
+    );
+    return wasPulled || isInRegistry ? (image.Id ?? null) : null;
+  }
+
+  // Podman also gives a digest to locally built images, under a name that no registry serves.
+  const pulled = image.RepoDigests?.find(
+    (reference) => !reference.startsWith('localhost/') && isSameRepository(reference),
+  );
+  return splitImageName(pulled ?? '').digest;
 }
 
 /** The image's HEALTHCHECK, with the defaults of the Dockerfile reference; or null. */

@@ -13,7 +13,10 @@ import { validateImageName } from '../../../../../src/protocol/image-name.js';
 import { type Logger, silentLogger } from '../../../../../src/shared/logger.js';
 import { InstanceHint } from '../../../../../src/worker/executors/docker/adoption-marker.js';
 import { DockerClient } from '../../../../../src/worker/executors/docker/client.js';
-import { findDockerSocket } from '../../../../../src/worker/executors/docker/docker-config.js';
+import {
+  findDockerSocket,
+  parseDockerHost,
+} from '../../../../../src/worker/executors/docker/docker-config.js';
 import { ContainerExecutor } from '../../../../../src/worker/executors/docker/executor.js';
 import { findDigest } from '../../../../../src/worker/executors/docker/images/image.js';
 import { findRegistryLogin } from '../../../../../src/worker/executors/docker/images/registry-login.js';
@@ -414,3 +417,21 @@ t.test(
       t.equal(findDigest(name, { RepoDigests: [`mirror/app@${other}`, pulled] }), expected, name);
   },
 );
+
+t.test('in the containerd store, only an image from a registry has a digest', async (t) => {
+  const Id = `sha256:${'a'.repeat(64)}`;
+  const image = { Id, RepoDigests: [`app@${Id}`] };
+  const from = (Repository: string) => ({ ...image, Identity: { Pull: [{ Repository }] } });
+
+  t.equal(findDigest('app:1', image), `local:${Id}`);
+  t.equal(findDigest('app:1', image, true), Id);
+  t.equal(findDigest('app:1', from('docker.io/library/app')), Id);
+  t.equal(findDigest('app:1', from('docker.io/library/base')), `local:${Id}`);
+});
+
+t.test('the option dockerHost takes a path or a unix URL, and nothing else', async (t) => {
+  t.equal(parseDockerHost('/run/engine.sock'), '/run/engine.sock');
+  t.equal(parseDockerHost('unix:///run/engine.sock'), '/run/engine.sock');
+  for (const host of ['tcp://127.0.0.1:2375', 'ssh://user@host', 'unix://', ''])
+    t.throws(() => parseDockerHost(host), { code: 'invalidConfig' });
+});

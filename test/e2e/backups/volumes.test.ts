@@ -383,6 +383,7 @@ t.test(
     const { proxy, keyFile } = await addStore(t, cluster, 'minio');
     await notes.startWorker('w1');
     await notes.apply();
+    await notes.waitUntilHealthy('w1');
     await Promise.all(['notes.db', 'notes.files'].map((name) => waitForBackup(cluster, name)));
 
     /** Each kind of request fails more often than the three times that the SDK sends it. */

@@ -3,7 +3,7 @@
  *
  * Engines mount shallow targets first. So if a task mounts /data, and the image declares VOLUME
  * /data/db, the engine's anonymous volume is mounted last and hides the task's `db` directory. To
- * reverse that order, the task's volume is given the target /.quorate-links/root/data, where `root`
+ * reverse that order, the task's volume is given the target /.quorate-links/top/data, where `top`
  * is a link to the container's root. That path is deeper, but leads to the same place.
  */
 import { chmod, mkdir, symlink } from 'node:fs/promises';
@@ -13,7 +13,7 @@ import type { Mount } from '../../../../model/task.js';
 
 const LINKS_TARGET = '/.quorate-links';
 /** In the container, this is a path of depth 2 to the root directory. */
-const ROOT_LINK = `${LINKS_TARGET}/root`;
+const ROOT_LINK = `${LINKS_TARGET}/top`;
 
 export interface LateMounts {
   /** Whatever is mounted at or below these paths comes after each VOLUME. */
@@ -35,8 +35,9 @@ export async function prepareLateMounts(
   await mkdir(source, { recursive: true });
   await chmod(source, 0o755);
   // In the container, this link leads to the root directory. Unlike a link to `/`, it leads nowhere
-  // on the node, where a backup might follow it.
-  await symlink(`${LINKS_TARGET}/..`, join(source, 'root')).catch(
+  // on the node, where a backup might follow it. It is relative, because Docker 28.5 refuses to copy
+  // files into a container if the target of a mount has an absolute link in its path.
+  await symlink(`..${LINKS_TARGET}/..`, join(source, 'top')).catch(
     (error: NodeJS.ErrnoException) => {
       if (error.code !== 'EEXIST') throw error;
     },

@@ -62,7 +62,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       ['replicas: 2', 'replica: 2', /shop\.yaml:5: services\.api.*replica/],
       ['200ms }', 'soon }', /shop\.yaml:7: services\.api\.healthCheck\.interval/],
       ['ports: [http]', 'ports: [http, http]', /shop\.yaml:6: services\.api\.ports\[1\]/],
-      ['replicas: 2', 'ports: []', /shop\.yaml:6: .*unique/],
+      ['replicas: 2', 'ports: []', /shop\.yaml:6: .*appears twice/],
     ] as const)
       t.match(await apply(`${api('1').replace(from, to)}queues: { q: {} }`), {
         code: 2,

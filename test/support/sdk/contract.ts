@@ -48,16 +48,17 @@ export async function sdkContract(
 
   await t.test('bytes and large values are inputs and results', async (t) => {
     const large = { rows: Array.from({ length: 1000 }, (_, row) => `row ${row}`) };
-    for (const input of [Uint8Array.of(0, 255, 9, 10), new Uint8Array(5000), large])
-      t.same(await client.run('echo', input), input);
+    t.same(await client.run('echo', large), large);
+    for (const input of [Uint8Array.of(0, 255, 9, 10), new Uint8Array(5000)])
+      t.same(await client.run('echo', input), Buffer.from(input));
 
     await serve({ collect: async (_, { results }) => (await results())[0]?.value });
     await client.run('echo', Buffer.from('a'), { id: 'bytes' });
-    t.same(await client.run('collect', null, { dependsOn: ['bytes'] }), Uint8Array.of(97));
+    t.same(await client.run('collect', null, { dependsOn: ['bytes'] }), Buffer.of(97));
 
     const array = { inputs: [Uint8Array.of(1)] };
     await client.submit('echo', undefined, { id: 'each', array });
-    t.same((await client.waitFor('each:0')).result?.value, Uint8Array.of(1));
+    t.same((await client.waitFor('each:0')).result?.value, Buffer.of(1));
   });
 
   await t.test('the context is a plain object', async (t) => {
@@ -448,7 +449,7 @@ export async function sdkContract(
         derives: (_, { signal }) => untilAborted(AbortSignal.any([signal])),
         listens(_, { signal }) {
           started.open();
-          return untilAborted(signal).then(stopped.open);
+          return untilAborted(signal).then(() => stopped.open());
         },
       });
       const worker = await serve(handlers);

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._errors import NonRetryableError, QuorateError, StoppedError, final_error
+from ._exact import MAX_DEPTH, explain_non_json
 from ._process.attempt import Attempt
 from ._process.channel import pack, unpack
 
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
 # After emitting this much, a handler waits for the worker, and so learns if its stream is full. This is
 # less than the largest allowed chunk, so a handler also waits for the verdict on an oversized chunk.
 _MAX_UNCONFIRMED_BYTES = 256 << 10
-_MAX_JSON_DEPTH = 64
 
 
 class DependencyResult(NamedTuple):
@@ -128,7 +128,7 @@ class Context(_Stoppable):
         # we wait for the worker's verdict only if a refusal is likely.
         self._unconfirmed_bytes += len(line)
         may_have_secret = any(text in line.decode() for text in self._attempt.run["secretTexts"])
-        may_be_too_deep = line.count(b"[") + line.count(b"{") > _MAX_JSON_DEPTH
+        may_be_too_deep = line.count(b"[") + line.count(b"{") > MAX_DEPTH
         if may_have_secret or may_be_too_deep or self._unconfirmed_bytes > _MAX_UNCONFIRMED_BYTES:
             self._unconfirmed_bytes = 0
             self._call(self._attempt.encode("emit", "the chunk", value=chunk, confirm=True))
@@ -192,6 +192,8 @@ class Context(_Stoppable):
 
     def _encode_checkpoint(self, name: str, value: Any, keep_chunks: bool | None) -> bytes:
         fields = {"name": name, "keepChunks": keep_chunks, **pack(value)}
+        # The worker decides, because a task that began under 0.13.0 may still store converted values.
+        fields["converted"] = explain_non_json("value", fields.get("value"))
         return self._attempt.encode("setCheckpoint", "the checkpoint", **fields)
 
     def _call(self, request: bytes) -> dict[str, Any]:

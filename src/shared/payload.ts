@@ -165,7 +165,8 @@ export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): u
 export const decodeText: Decoder = (payload) => {
   if (isBytes(payload)) return expand(payload);
   const text = toText(payload);
-  parseText(text, Number);
+  // Python's parser is recursive, and would take its process down.
+  checkDepth(parseText(text, Number));
   // In valid JSON, a line break can only be white space.
   return new RawJson(text.replace(/[\r\n]/g, ' '));
 };
@@ -184,6 +185,11 @@ function parseText(text: string, parseNumber: NumberParser): unknown {
     // Leave out the parser's message, which quotes the data.
     throw error instanceof InvalidPayloadError ? error : new InvalidPayloadError(NOT_JSON);
   }
+}
+
+function checkDepth(value: unknown): void {
+  if (nestsDeeper(value, MAX_JSON_DEPTH))
+    throw new InvalidPayloadError(`it nests deeper than ${MAX_JSON_DEPTH} levels`);
 }
 
 function requireFinite(number: string): void {
@@ -312,8 +318,7 @@ export function decodeToJson(response: unknown, { keepsText = false } = {}): voi
 
     const text = toText(payload);
     const value = parseText(text, toRawNumber);
-    if (nestsDeeper(value, MAX_JSON_DEPTH))
-      throw new InvalidPayloadError(`it nests deeper than ${MAX_JSON_DEPTH} levels`);
+    checkDepth(value);
     // PERF: a single RawJson makes the whole response slower to write.
     const needsText = keepsText && stringifyJson(value) !== text;
     holder[field] = needsText ? new RawJson(compactJson(text)) : value;

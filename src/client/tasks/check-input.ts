@@ -2,6 +2,7 @@
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../model/task.js';
 import {
+  findPrivateField,
   getClassName,
   getTag,
   hasToJson,
@@ -92,13 +93,24 @@ function describeNonJson(value: unknown, isLoose: boolean): string | null {
 
   if (hasToJson(value) || getTag(value) !== 'Object')
     return `an instance of ${getClassName(value)}`;
-  const lost = isLoose ? undefined : findLostGetter(value);
+  const lost = isLoose ? undefined : (findLostGetter(value) ?? findLostPrivateField(value));
   if (lost === undefined) return null;
   return `an instance of ${getClassName(value)}, whose property '${lost}' would be lost`;
 }
 
 /** PERF: a list of a thousand instances must not search their class a thousand times. */
 const gettersByPrototype = new WeakMap<object, readonly string[]>();
+
+const privateFieldsByPrototype = new WeakMap<object, string | undefined>();
+
+export function findLostPrivateField(value: object): string | undefined {
+  if (!isInstance(value)) return undefined;
+
+  const prototype: object = Object.getPrototypeOf(value);
+  if (!privateFieldsByPrototype.has(prototype))
+    privateFieldsByPrototype.set(prototype, findPrivateField(value));
+  return privateFieldsByPrototype.get(prototype);
+}
 
 /** The name of an inherited getter or default value, which JSON leaves out. */
 export function findLostGetter(value: object): string | undefined {

@@ -14,6 +14,19 @@ export function listClassMembers(value: object, wanted: 'getters' | 'all'): stri
   return members.flatMap(([name, { get }]) => (wanted === 'all' || get !== undefined ? name : []));
 }
 
+/** Matches a private field in the source of a class, but not the call of a private method. */
+const PRIVATE_FIELD = /\bthis\.(#[\w$]+)(?![\w$(])/;
+
+/** The name of a private field, such as `#cents`. Only the source of a class reveals such fields. */
+export function findPrivateField(value: object): string | undefined {
+  for (const { constructor: ownClass } of listPrototypes(value)) {
+    if (typeof ownClass !== 'function') continue;
+    const name = PRIVATE_FIELD.exec(Function.prototype.toString.call(ownClass))?.[1];
+    if (name !== undefined) return name;
+  }
+  return undefined;
+}
+
 /** Whether the object has a class other than `Object`. */
 export function isInstance(value: object): boolean {
   const prototype = Object.getPrototypeOf(value);

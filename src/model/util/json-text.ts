@@ -60,3 +60,27 @@ export function readFieldText(object: string, name: string): string | undefined 
   }
   return found;
 }
+
+/** The texts of the items of an array. */
+export function listItemTexts(array: string): string[] {
+  const token = /["{}[\],]/g;
+  const items: string[] = [];
+  let depth = 0;
+  let start = array.indexOf('[') + 1;
+
+  for (let match = token.exec(array); match !== null; match = token.exec(array)) {
+    const { 0: character, index } = match;
+    if (character === '"') {
+      token.lastIndex = findClosingQuote(array, index + 1) + 1;
+    } else if (character === '{' || character === '[') {
+      depth++;
+    } else if (depth > 1) {
+      if (character !== ',') depth--;
+    } else {
+      const item = array.slice(start, index).trim();
+      if (item !== '') items.push(item);
+      start = index + 1;
+    }
+  }
+  return items;
+}

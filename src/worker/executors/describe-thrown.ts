@@ -3,6 +3,7 @@
  * a summary, and a *chain*: the thrown error, its `cause`, the cause of that, and so on. The errors
  * inside an AggregateError are called its *members*.
  */
+
 import { types } from 'node:util';
 import { deserializeError } from '../../client/errors.js';
 import type { AttemptResult, SerializedError, StackFrame } from '../../model/task.js';
@@ -14,6 +15,7 @@ import {
 } from '../../model/tasks/error-text.js';
 import { parseStack } from '../../shared/v8-stack.js';
 import { safeString } from './executor.js';
+import { getLostClass } from './handler/steps/lost-error-fields.js';
 
 /** How many errors are reported: the thrown one and its causes. */
 export const MAX_CHAIN_LENGTH = 5;
@@ -202,6 +204,7 @@ function getMembers(error: unknown): unknown[] {
 }
 
 export function readProperty(value: unknown, name: PropertyKey): unknown {
+  if (getLostClass(value, name) !== undefined) return undefined;
   try {
     return Reflect.get(Object(value), name);
   } catch {

@@ -8,6 +8,7 @@ import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
 import { CONDITIONS } from '../../../model/task.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
+import { keepInputText } from '../../../shared/input-texts.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { collect } from '../command.js';
 import {
@@ -196,11 +197,13 @@ function parseRun(
         `both --handler ${handler} and the command ${JSON.stringify(argv[0])} were given: name one of them`,
       );
     rejectFlags(PROGRAM_FLAGS, flags, 'is for commands: a handler gets what it needs in --input');
-    return {
-      type: 'handler',
+    const run = {
+      type: 'handler' as const,
       name: parseId(handler, '--handler'),
       ...(input !== undefined && { input: parseJson(input, '--input') }),
     };
+    if (input !== undefined) keepInputText(run, input.trim());
+    return run;
   }
 
   if (input !== undefined) throw new UsageError('--input is for handlers: name one with --handler');

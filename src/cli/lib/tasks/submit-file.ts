@@ -10,8 +10,10 @@ import type { ExecRun } from '../../../model/task.js';
 import { MAX_PAYLOAD_LENGTH } from '../../../model/tasks/payload.js';
 import { formatBytes } from '../../../model/text/bytes.js';
 import { parseDocument } from '../../../model/util/json-numbers.js';
+import { readFieldText } from '../../../model/util/json-text.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
+import { keepInputText, keepInputTexts } from '../../../shared/input-texts.js';
 import { decodeTextStream } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { parseId } from '../flags/parse.js';
@@ -91,10 +93,14 @@ export function parseTaskLine(
     );
   }
 
+  keepInputTexts(value, text);
   // Only the output of `quorate tasks --json` has this field.
   const isListedTask = 'submittedRevision' in value;
   const task = isListedTask ? toRequest(value as TaskView) : expandTask(value);
   const run = withCommandDefaults(task.run, runDefaults);
+  const shortInput = run?.type === 'handler' ? readFieldText(text, 'input') : undefined;
+  if (shortInput !== undefined) keepInputText(run, shortInput);
+
   // Only a map is merged with the defaults. Any other value goes to the manager as it is.
   const hasOwnBackoff = task.backoff?.constructor === Object;
   return {

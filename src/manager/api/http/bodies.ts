@@ -8,6 +8,7 @@ import type { IncomingHttpHeaders } from 'node:http';
 import type { FastifyInstance } from 'fastify';
 import { parseDocument } from '../../../model/util/json-numbers.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { keepInputTexts } from '../../../shared/input-texts.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
 import { MIN_COUNTED_BYTES, type ParseBudget, scanJson } from './parse-budget.js';
 
@@ -107,6 +108,8 @@ function parseText(whole: string, where: string): unknown {
   // A script whose variable is unset sends `null`. As a missing body, that would select everything.
   if (value === null)
     throw new QuorateError('invalidRequest', `${where}: is null: send an object, or no body`);
+
+  keepInputTexts(value, text);
   return value;
 }
 

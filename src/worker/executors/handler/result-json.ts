@@ -4,10 +4,15 @@
  * returns. Whatever is left over is refused by the check that inputs have.
  */
 import { types } from 'node:util';
-import { explainNonJson, findLostGetter } from '../../../client/tasks/check-input.js';
+import { isFields } from '../../../client/short-forms.js';
+import {
+  explainNonJson,
+  findLostGetter,
+  findLostPrivateField,
+} from '../../../client/tasks/check-input.js';
 import { MAX_JSON_DEPTH } from '../../../model/task.js';
 import { getTag, hasToJson, isInstance } from '../../../model/util/class-members.js';
-import { isError } from '../describe-thrown.js';
+import { isError, readProperty } from '../describe-thrown.js';
 import type { SecretMask } from '../secret-mask.js';
 import { describeLostPart, isCollection, isThenable, toLossError } from './json-loss.js';
 import { instances } from './steps/restored-values.js';
@@ -47,7 +52,7 @@ class ResultConverter {
     if (Buffer.isBuffer(part))
       throw this.#refuse('is a Buffer: convert it to base64, or return only the Buffer');
     if (types.isDate(part) && Number.isNaN(+part)) throw this.#refuse('is an invalid Date');
-    if (isError(part)) return toErrorJson(part, this.#getMask());
+    if (isError(part)) return this.#convertError(part);
     if (types.isTypedArray(part)) return [...part];
     // `() => fetch(url)` returns a Response that nobody wants.
     if (getTag(part) === 'Response') return {};
@@ -59,6 +64,19 @@ class ResultConverter {
     return isInnerValue ? this.convert(json) : this.#copyFields(json, part);
   }
 
+  #convertError(error: Error): unknown {
+    const json = toErrorJson(error, this.#getMask());
+    if (!isFields(json)) return this.convert(json);
+
+    // The JSON has gaps in place of the members of an AggregateError.
+    const [copies, members] = [json['errors'], readProperty(error, 'errors')];
+    if (!Array.isArray(copies) || !Array.isArray(members)) return this.#copyFields(json, error);
+    const errors = copies.map(
+      (copy, index) => copy ?? (isError(members[index]) ? members[index] : null),
+    );
+    return this.#copyFields({ ...json, errors }, error);
+  }
+
   #convertObject(object: object): unknown {
     if (isThenable(object)) throw this.#refuse('is a promise: await it');
     if (isCollection(object)) throw toLossError(this.#formatPath() + describeLostPart(object));
@@ -68,7 +86,8 @@ class ResultConverter {
     // A step has reduced its instance to data already, and a handler may pass that data on.
     if (hasFields && instances.has(object)) return this.#copyFields(object, object);
 
-    const hasOnlyHiddenData = !hasFields && getTag(object) !== 'Object';
+    const hasOnlyHiddenData =
+      !hasFields && (getTag(object) !== 'Object' || findLostPrivateField(object) !== undefined);
     if (hasOnlyHiddenData || findLostGetter(object) !== undefined) return object;
     return this.#copyFields(object, object);
   }

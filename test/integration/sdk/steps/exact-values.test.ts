@@ -1,4 +1,5 @@
 /** A value arrives as it was sent, or the call fails. values.test.ts explains the helpers. */
+import { inspect, isDeepStrictEqual } from 'node:util';
 import { runInNewContext } from 'node:vm';
 import { type Handler, type HandlerContext, withMiddleware } from '../../../../src/index.js';
 import { RULES } from '../../../../src/model/versions.js';
@@ -241,6 +242,105 @@ t.test('an input whose getters or defaults would be lost is refused', async (t) 
   await deploy(() => {});
   await t.rejects(client.submit('main', [new Money()]), { message: /input\[0\].*'cents'/ });
   await t.rejects(client.submit('main', Object.create({ limit: 5 })), { message: /'limit'/ });
+});
+
+t.test('an instance is refused if its private fields would be lost', async (t) => {
+  class Price {
+    readonly #cents = 5;
+    getCents(): number {
+      return this.#cents;
+    }
+  }
+  class Offer extends Price {
+    readonly item = 'tea';
+  }
+  class Filter {
+    #check(): void {}
+    apply(): void {
+      this.#check();
+    }
+  }
+  const { client, deploy } = await start(t);
+  await deploy((input) => (input === 'price' ? new Price() : new Offer()));
+
+  await t.rejects(client.submit('main', [new Offer()]), { message: /input\[0\].*'#cents'/ });
+  await t.rejects(client.run('main', 'price'), { code: 'invalidValue', message: /'#cents'/ });
+  t.same(await client.run('main', new Filter()), { item: 'tea' }, 'a result keeps its fields');
+
+  const other = await start(t);
+  await other.submit(async (_, { step, setCheckpoint }) =>
+    setCheckpoint('price', await step('price', () => new Price())),
+  );
+  t.equal(await other.outcomeAfter('1m'), 'invalidStep', "a step's copy is refused too");
+});
+
+t.test('a result can contain an error whose fields are no plain data', async (t) => {
+  const { client, deploy } = await start(t);
+  const error = Object.assign(new AggregateError([new TypeError('a'), 'b'], 'all'), {
+    sockets: [new Money()],
+  });
+  await deploy(() => error);
+  t.same(await client.run('main', null), {
+    name: 'AggregateError',
+    message: 'all',
+    errors: [{ name: 'TypeError', message: 'a' }, 'b'],
+    sockets: [null],
+  });
+});
+
+t.test('a stored id can be logged, cloned and compared deeply', async (t) => {
+  class Sku {
+    readonly #text: string;
+    constructor(text: string) {
+      this.#text = text;
+    }
+    toJSON(): string {
+      return this.#text;
+    }
+  }
+  const { submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step }) => {
+    const [a, same, other] = await step('ids', () => ['a1', 'a1', 'b2'].map((id) => new Sku(id)));
+    // This is how lodash clones an instance.
+    const clone = Object.assign(Object.create(Object.getPrototypeOf(a)), a);
+    return [
+      isDeepStrictEqual(a, same),
+      isDeepStrictEqual(a, other),
+      inspect(a).includes('a1'),
+      JSON.stringify(structuredClone(a)).includes('a1'),
+      clone,
+    ];
+  });
+  t.same(await outcomeAfter('1m'), [true, false, true, true, 'a1']);
+});
+
+t.test("a field that an error's copy has lost fails the task only if it is read", async (t) => {
+  const thrown = Object.assign(new Error('no'), {
+    response: new Response(null, { status: 404 }),
+    details: { ids: new Set([1]), count: 1 },
+    errors: new Map(),
+  });
+  type Copy = typeof thrown;
+
+  for (const [use, outcome, message] of [
+    [(copy: Copy) => copy.response?.status === 404, 'invalidStep', /error\.response .* Response/],
+    [(copy: Copy) => copy.details.ids?.has(1), 'invalidStep', /error\.details\.ids .* Set/],
+    [(copy: Copy) => [inspect(copy), { ...copy }.details.count][1], 1, null],
+    [(copy: Copy) => Object.assign(copy, { response: 2 }).response, 2, null],
+  ] as const) {
+    const { client, submit, outcomeAfter } = await start(t);
+    await submit(async (_, { step }) => {
+      const first = await step('first', raise(thrown), ONCE).catch((copy) => copy);
+      return use(await step('second', raise(first), ONCE).catch((copy) => copy));
+    });
+    t.equal(await outcomeAfter('1m'), outcome);
+    if (message) t.match((await client.getTask('main')).result?.error, message);
+  }
+
+  const { client, submit, outcomeAfter } = await start(t);
+  await submit((_, { step }) => step('uncaught', raise(thrown), ONCE));
+  t.not(await outcomeAfter('1m'), 'invalidStep');
+  t.match((await client.getTask('main')).result?.error, /no$/);
 });
 
 t.test("a middleware that returns nothing passes the handler's result on", async (t) => {

@@ -5,6 +5,7 @@ import { defer } from '../../../../shared/deferred.js';
 import type { Logger } from '../../../../shared/logger.js';
 import { decodeToValues } from '../../../../shared/payload.js';
 import { readProperty } from '../../describe-thrown.js';
+import { codedError } from '../../errors.js';
 import type { OutputStream } from '../../exec/launcher.js';
 import {
   asUnstarted,
@@ -19,7 +20,7 @@ import {
 import { AttemptOutput } from '../../output.js';
 import { ResultBudget } from '../../result-budget.js';
 import { requireKept } from '../../results.js';
-import { getProcessDecoder } from '../../value-rule.js';
+import { getProcessDecoder, hasExactValues } from '../../value-rule.js';
 import { createHandlerExecutor } from '../handler.js';
 import { reportProgress } from '../progress.js';
 import type { CallMember, ProcessCall, ProcessContext } from './call.js';
@@ -152,6 +153,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
         this.#serve(async () => {
           // A checkpoint must not move past a chunk that was refused.
           if (this.#failure !== null) throw this.#failure;
+          this.#refuseConverted(message);
           await context.setCheckpoint(name as string, value, options);
           return {};
         });
@@ -165,6 +167,12 @@ class ProcessAttempt implements RunningAttempt, CallMember {
       default:
         throw protocolError('a message with an unknown "type"');
     }
+  }
+
+  /** `converted` names a part of a checkpoint that would come back changed, such as a date. */
+  #refuseConverted({ name, converted }: Message): void {
+    if (typeof converted === 'string' && hasExactValues(this.assignment))
+      throw codedError('invalidStep', `checkpoint '${name}': its value is not JSON: ${converted}`);
   }
 
   /** For a message without a reply, whose error cannot be raised in the handler. */

@@ -76,7 +76,7 @@ export async function readFailedChildren(
       const index = Number(id.slice(id.lastIndexOf(':') + 1));
       // The list becomes a step's value, whose copy the handler tests, so this one needs no guard.
       const copy = hasExactValues(assignment)
-        ? restoreExactError(stored, errorClasses, () => {})
+        ? restoreExactError(stored, errorClasses, { onClassTested() {}, onFieldRead() {} })
         : restoreError(stored, errorClasses);
       failed.push({ index, id, error: copy as FailedChild['error'] });
     }

@@ -2,6 +2,7 @@
 import { Stream } from 'node:stream';
 import { types } from 'node:util';
 import {
+  findPrivateField,
   getClassName,
   getTag,
   hasToJson,
@@ -38,6 +39,9 @@ export function describeShape(step: string, instance: object, isStoredByToJson: 
     !getters.has(name) && typeof readProperty(Object.getPrototypeOf(instance), name) === 'function';
   names.delete('constructor');
   names.delete('toJSON');
+  // Nobody can read this marker, but it keeps the copy out of inputs, like the original.
+  const privateField = findPrivateField(instance);
+  if (privateField !== undefined) names.add(privateField);
 
   const symbols = [...SYMBOLS].flatMap(([name, symbol]) => (symbol in instance ? name : []));
   const tag = getTag(instance);

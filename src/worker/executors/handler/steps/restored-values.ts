@@ -6,7 +6,6 @@
  * instead of giving undefined. An instance of a class gets a prototype of markers in place of its
  * class.
  */
-import { hasToJson } from '../../../../model/util/class-members.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
 import type { StoredError } from './stored-errors.js';
@@ -145,18 +144,45 @@ function withJson(error: Error, json: unknown): Error {
   return Object.defineProperty(error, 'toJSON', { value: () => json, configurable: true });
 }
 
+/**
+ * A restored scalar keeps its content in ordinary fields. Otherwise a log would show `{}`, a clone
+ * would be empty, and a deep comparison would find all ids equal.
+ */
+interface RestoredScalar {
+  readonly storedJson: unknown;
+  readonly storedText?: string | null;
+  readonly storedValue?: string | number | null;
+}
+
 /** The scalars of restored instances, until their shapes are restored. */
 const scalars = new WeakMap<object, Scalar>();
 
-function restoreScalar(json: unknown, scalar: Scalar): object {
-  const { text = String(json), value = json } = scalar;
-  const instance = {};
-  defineHidden(instance, 'toJSON', () => json);
-  if (text !== null) defineHidden(instance, 'toString', () => text);
-  if (value !== null) defineHidden(instance, 'valueOf', () => value);
-  defineHidden(instance, Symbol.toPrimitive, undefined);
+function restoreScalar(json: unknown, scalar: Scalar): RestoredScalar {
+  const instance = {
+    storedJson: json,
+    ...(scalar.text !== undefined && { storedText: scalar.text }),
+    ...(scalar.value !== undefined && { storedValue: scalar.value }),
+  };
   scalars.set(instance, scalar);
   return instance;
+}
+
+/** A conversion that the original lacked is left to `markers`, the prototype of its shape. */
+function createScalarPrototype(markers: object): object {
+  const prototype = Object.create(markers);
+  defineHidden(prototype, 'toJSON', function (this: RestoredScalar) {
+    return this.storedJson;
+  });
+  defineHidden(prototype, 'toString', function (this: RestoredScalar) {
+    const { storedText = String(this.storedJson) } = this;
+    return storedText ?? markers.toString.call(this);
+  });
+  defineHidden(prototype, 'valueOf', function (this: RestoredScalar) {
+    const { storedValue = this.storedJson } = this;
+    return storedValue ?? markers.valueOf.call(this);
+  });
+  defineHidden(prototype, Symbol.toPrimitive, undefined);
+  return prototype;
 }
 
 /** PERF: a row of an ORM has a hundred methods, so all rows of a value share their markers. */
@@ -176,10 +202,14 @@ function createInstanceRestorer(shape: Shape, options: RestoreOptions): Restorer
       return { ...this };
     });
 
+  let scalarPrototype: object | undefined;
   return (json, path) => {
-    const scalar = hasToJson(json) ? scalars.get(json) : undefined;
+    const scalar = scalars.get(json as object);
     instances.set(json as object, { shape, path, ...(scalar && { scalar }) });
-    return Object.setPrototypeOf(json, prototype);
+    if (scalar === undefined) return Object.setPrototypeOf(json, prototype);
+
+    scalarPrototype ??= createScalarPrototype(prototype);
+    return Object.setPrototypeOf(json, scalarPrototype);
   };
 }
 

@@ -32,8 +32,8 @@ interface Run extends SharedRun {
   fail(error: unknown): void;
   /** The handler has read a part of a step's value that could not be stored (stored-values.ts). */
   onLostPartRead(step: string, error: Error): void;
-  /** The handler has tested an error for a class that its copy lacks (error-classes.ts). */
-  onLostClassTested(error: Error): void;
+  /** The handler has asked for a class or a field that the copy of an error lacks. */
+  onLostErrorPartUsed(error: Error): void;
 }
 
 export class Answers {
@@ -94,9 +94,17 @@ export class Answers {
     const { assignment, errorClasses } = this.#host;
     if (!hasExactValues(assignment)) return restoreError(stored, errorClasses);
 
-    return restoreExactError(stored, errorClasses, (className) => {
-      const message = `the handler tests a step's error with instanceof ${className}, but the stored copy of that error lacks the class: add ${className} to the handler's errors, as in { errors: [${className}], run }`;
-      this.#run.onLostClassTested(codedError('invalidStep', message));
+    const fail = (message: string): void =>
+      this.#run.onLostErrorPartUsed(codedError('invalidStep', message));
+    return restoreExactError(stored, errorClasses, {
+      onClassTested: (className) =>
+        fail(
+          `the handler tests a step's error with instanceof ${className}, but the stored copy of that error lacks the class: add ${className} to the handler's errors, as in { errors: [${className}], run }`,
+        ),
+      onFieldRead: (path, className) =>
+        fail(
+          `the handler reads error.${path} of a step's error, but the stored copy of that error has lost this ${className}: catch the error inside the step, and put what you need into a field as plain data`,
+        ),
     });
   }
 

@@ -181,7 +181,7 @@ export class Steps {
       results: this.#results,
       fail: (error) => this.#fail(error),
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
-      onLostClassTested: (error) => this.#onLostClassTested(error),
+      onLostErrorPartUsed: (error) => this.#onLostErrorPartUsed(error),
     });
     this.#undos = new Undos(host, this.#replay, {
       ...shared,
@@ -746,8 +746,8 @@ export class Steps {
     this.#abort(error);
   }
 
-  /** Called instead of answering `instanceof` wrongly (error-classes.ts). */
-  #onLostClassTested(error: Error): void {
+  /** Called instead of answering wrongly for an error (error-classes.ts, lost-error-fields.ts). */
+  #onLostErrorPartUsed(error: Error): void {
     // Middleware and the worker's listeners may see the error after the run, and decide nothing.
     if (this.#phase.hasEnded) return;
 

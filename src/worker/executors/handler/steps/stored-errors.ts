@@ -5,6 +5,7 @@
 
 import { types } from 'node:util';
 import {
+  getClassName,
   hasToJson,
   isInstance,
   listClassMembers,
@@ -17,6 +18,7 @@ import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../
 import { safeString } from '../../executor.js';
 import type { SecretMask } from '../../secret-mask.js';
 import { hookClasses, listLostClasses, watchCopy } from './error-classes.js';
+import { getLostClass, listMarkedFields, markLostField } from './lost-error-fields.js';
 
 /** What a step has thrown, as JSON. */
 export type StoredError =
@@ -43,8 +45,21 @@ export type StoredError =
       readonly errors?: readonly StoredError[];
     };
 
-/** A value inside `fields` or `thrown` that JSON cannot hold, such as the Date in `retryAt`. */
-type StoredScalar = readonly [path: readonly string[], kind: keyof typeof SCALARS, text: string];
+/**
+ * A value inside `fields` or `thrown` that JSON cannot hold, such as the Date in `retryAt`. An
+ * instance of any other class is `lost`, and its text is the name of that class.
+ */
+type StoredScalar = readonly [
+  path: readonly string[],
+  kind: keyof typeof SCALARS | 'lost',
+  text: string,
+];
+
+/** What a handler has asked of an error's copy in vain. Each function throws during a run. */
+export interface LossListener {
+  onClassTested(className: string): void;
+  onFieldRead(path: string, className: string): void;
+}
 
 const SCALARS = { date: (text: string) => new Date(Number(text)), number: Number, bigint: BigInt };
 
@@ -175,6 +190,12 @@ class ErrorCopier {
       const isRequest = typeof value === 'object' && REQUEST_FIELD.test(name);
       if (isRequest || CREDENTIAL_FIELD.test(name)) continue;
 
+      const lostClass = isLostInstance(value)
+        ? getClassName(value)
+        : getLostClass(path.at(-1), name);
+      if (lostClass !== undefined && this.#remainingChars > 0)
+        this.#scalars.push([[...this.#keys, name], 'lost', lostClass]);
+
       fields.push([name, value]);
       this.#remainingChars -= name.length;
     }
@@ -215,9 +236,17 @@ class ErrorCopier {
       return value.flatMap((item, index) =>
         this.#remainingChars > 0 ? [this.#copyField(String(index), item, path)] : [],
       );
-    return isInstance(value) ? undefined : this.#copyFields(Object.keys(value), path);
+    if (isInstance(value)) return undefined;
+    return this.#copyFields([...Object.keys(value), ...listMarkedFields(value)], path);
   }
 }
+
+const isLostInstance = (value: unknown): value is object =>
+  typeof value === 'object' &&
+  value !== null &&
+  !Array.isArray(value) &&
+  !types.isDate(value) &&
+  isInstance(value);
 
 /**
  * Rebuilds a stored error, without calling its constructor. The error gets the most specific of its
@@ -250,17 +279,18 @@ export function restoreError(
 
 /**
  * Like `restoreError`, for a task with exact values. The fields keep their dates and numbers, and
- * `onTested` is called if `instanceof` asks for a class that the copy has lost.
+ * `listener` is told if the handler asks for a class or a field that the copy has lost.
  */
 export function restoreExactError(
   stored: StoredError,
   declared: readonly ErrorClass[],
-  onTested: (className: string) => void,
+  listener: LossListener,
 ): unknown {
   const isStoredError = 'classes' in stored;
   const data = restoreScalars(isStoredError ? stored.fields : stored.thrown, stored.scalars);
-  const restoreInner = (inner: StoredError) => restoreExactError(inner, declared, onTested);
+  const restoreInner = (inner: StoredError) => restoreExactError(inner, declared, listener);
   const copy = isStoredError ? restoreError(stored, declared, restoreInner) : data;
+  markLostFields(copy, stored.scalars ?? [], listener);
 
   const classes = isStoredError ? stored.classes : stored.thrownClasses;
   if (classes === undefined) return copy;
@@ -269,14 +299,30 @@ export function restoreExactError(
 
   const keptClasses = listClasses(copy as object);
   const lostClasses = classes.filter((name) => !keptClasses.includes(name));
-  watchCopy(copy as object, { lostClasses, onTested });
+  watchCopy(copy as object, { lostClasses, onTested: listener.onClassTested });
   return copy;
+}
+
+function markLostFields(
+  copy: unknown,
+  scalars: readonly StoredScalar[],
+  listener: LossListener,
+): void {
+  for (const [path, kind, className] of scalars) {
+    if (kind !== 'lost') continue;
+    const owner = path.slice(0, -1).reduce<unknown>(readProperty, copy);
+    if (typeof owner !== 'object' || owner === null) continue;
+    markLostField(owner, path.at(-1) ?? '', className, () =>
+      listener.onFieldRead(path.join('.'), className),
+    );
+  }
 }
 
 /** Changes `data`, and returns it. */
 function restoreScalars(data: unknown, scalars: readonly StoredScalar[] = []): unknown {
   const root = { data };
   for (const [path, kind, text] of scalars) {
+    if (kind === 'lost') continue;
     const keys = ['data', ...path];
     const parent = keys.slice(0, -1).reduce<unknown>(readProperty, root);
     const field = {

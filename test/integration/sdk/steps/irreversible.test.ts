@@ -174,8 +174,11 @@ type Order = (context: HandlerContext, story: Story, options: object) => Promise
 const ORDERS: Record<string, Order> = {
   'after a step with an undo': (context, { work, log }, options) =>
     work(context, 'charge').then(() => ship(context, log, options)),
-  'in front of a parallel step with an undo': (context, { work, log }, options) =>
-    Promise.all([ship(context, log, options), work(context, 'charge')]),
+  'in front of a parallel step with an undo': async (context, { work, log }, options) => {
+    // After this step, `ship` waits for no write, and could begin before `charge` has stored its undo.
+    await context.step('register', () => {}, WITHOUT_UNDO);
+    await Promise.all([ship(context, log, options), work(context, 'charge')]);
+  },
   'inside nonCancellable': (context, { work, log }, options) =>
     context.nonCancellable(() => work(context, 'charge').then(() => ship(context, log, options))),
   'inside a catch': (context, { work, log }, options) =>

@@ -144,8 +144,8 @@ export interface RateBucket {
 /** The stored part of a queue. Its counts follow from the tasks. */
 export interface QueueRecord {
   readonly name: string;
-  /** null if the queue has no settings of its own. */
-  readonly settings: QueueSettings | null;
+  /** null if the queue has no settings of its own. A missing setting has its default. */
+  readonly settings: Partial<QueueSettings> | null;
   /** The settings that an update has set last (queues/updated-settings.ts). Missing if none. */
   readonly updates?: QueuePatch;
   /** No task starts before this time, because a handler has postponed the queue. Otherwise 0. */

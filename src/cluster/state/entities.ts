@@ -30,7 +30,7 @@ import { addTo } from '../../model/util/multimap.js';
 import type { Volume } from '../../model/volume.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import { CodecError } from '../codec/bytes.js';
-import { pickFields } from '../codec/fields.js';
+import { nonDefaultFields, pickFields } from '../codec/fields.js';
 import type { KeyRange, RecordChange } from '../codec/records.js';
 import * as codec from '../codec/records.js';
 import {
@@ -257,6 +257,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<QueueRecord>({
     prefix: 'q',
     dirty: ({ queues }) => queues.dirty,
+    // After a rollback, the previous release would count a setting that it does not know towards
+    // its digest, even at its default, and so differ from the managers that were never upgraded.
+    toStored: ({ settings, ...queue }) => ({
+      ...queue,
+      settings: settings && nonDefaultFields(QUEUE_SETTINGS, settings),
+    }),
     load({ queues }, { name, settings, ...fields }) {
       const queue = Object.assign(getOrCreateQueue(queues, name), fields);
       if (settings !== null) queue.settings = pickFields(queue.settings, settings);

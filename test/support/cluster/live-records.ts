@@ -64,9 +64,11 @@ const LISTERS: Record<string, Lister> = {
   ),
   'nc/': encodeEach(({ notifications }) => notifications.channels),
   'o/': encodeEach(({ access }) => access.nodeOwners),
-  'q/': encodeEach(({ queues }) =>
-    Array.from(queues.byName.values(), (queue) => [queue.name, toQueueRecord(queue)]),
-  ),
+  'q/': (state, kind) => {
+    const all = [...state.queues.byName.values()];
+    const dirty = new Map(all.map((queue) => [queue.name, toQueueRecord(queue)]));
+    return kind.takeDirty({ ...state, queues: { ...state.queues, dirty } });
+  },
   'qg/': encodeEach(listGroups),
   'qh/': encodeEach(({ queues }) => Array.from(queues.halts, ([id, { halt }]) => [id, halt])),
   's/': encodeEach(({ schedules }) =>

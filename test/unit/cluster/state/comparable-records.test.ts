@@ -13,6 +13,8 @@ import { DigestBuilder } from '../../../../src/manager/replica/digest.js';
 import type { Command } from '../../../../src/model/command.js';
 import { revision, taskId } from '../../../../src/model/ids.js';
 import { NODE_SPEC } from '../../../../src/model/node.js';
+import { versionsOf } from '../../../../src/model/options/option.js';
+import { QUEUE_ROWS } from '../../../../src/model/options/queue.js';
 import { QUEUE_SETTINGS } from '../../../../src/model/queue.js';
 import { NEW_SCHEDULE } from '../../../../src/model/schedule.js';
 import { DEFAULT_SETTINGS } from '../../../../src/model/settings.js';
@@ -24,7 +26,9 @@ import {
   STORED_OPTIONS,
 } from '../../../../src/model/task.js';
 import { createTask, withOptions, withStatus } from '../../../../src/model/tasks/spec.js';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
 import { BLANK_SPEC, Replica, submit } from '../../../support/cluster/replicas.js';
+import { setQueue } from '../../../support/cluster/story.js';
 import t from '../../../support/exact-tap.js';
 
 type Records = Iterable<readonly [string, Uint8Array]>;
@@ -153,6 +157,24 @@ t.test('every field of every table counts, unless it has its default', async (t)
       label,
     );
   }
+});
+
+t.test('during an upgrade, the record of a queue names no newer setting', async (t) => {
+  const newer = Object.entries(versionsOf(QUEUE_ROWS))
+    .filter(([, since]) => since > OLDEST_PEER_VERSION.number)
+    .map(([path]) => path.split('.').at(-1) as string);
+  const replica = new Replica();
+  replica.state.version = OLDEST_PEER_VERSION;
+  const commands = [setQueue('mail', { concurrency: 5 }), setQueue('plain', { limitedBy: null })];
+  replica.apply({ at: 1000, commands }, 1);
+  replica.restart();
+
+  for (const key of ['q/mail', 'q/plain']) {
+    const text = Buffer.from(replica.records.get(key) as Uint8Array).toString();
+    const named = newer.filter((name) => text.includes(`"${name}"`));
+    t.same(named, [], 'after a rollback, such a name would change the digest');
+  }
+  t.same(replica.state.queues.byName.get('mail')?.settings, { ...QUEUE_SETTINGS, concurrency: 5 });
 });
 
 t.test('results that differ beyond the precision of a double have different digests', async (t) => {

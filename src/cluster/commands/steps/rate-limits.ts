@@ -19,6 +19,7 @@
 import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.js';
 import type { OpenWait } from '../../../model/steps/stored-history.js';
 import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.js';
+import { chargeShare } from '../../state/queues/shared-limits.js';
 import { chargeRateLimits, queueOpensAt } from '../../state/queues/table.js';
 import type { ClusterState, TaskEntry } from '../../state/state.js';
 
@@ -67,6 +68,7 @@ export function admitRetry(
   const limit = findClosedLimit(state, task);
   if (limit === null) {
     chargeRateLimits(state, task);
+    chargeShare(task, 'stepRetry');
     if (task.lane !== null) touchGroup(queues, task.lane.group);
     return 'admitted';
   }

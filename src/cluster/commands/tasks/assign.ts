@@ -16,6 +16,7 @@ import { addTo } from '../../../model/util/multimap.js';
 import { excludesNode } from '../../queries/nodes/avoidance.js';
 import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../../queries/tasks/prefetch.js';
 import { addUsage, canColocate, canPlace } from '../../state/nodes/placement.js';
+import { chargeShare } from '../../state/queues/shared-limits.js';
 import { findStartBlocker } from '../../state/queues/start-blockers.js';
 import { addQueueUsage, chargeRateLimits } from '../../state/queues/table.js';
 import { dequeue, waitsSinceMs } from '../../state/queues/waiting-tasks.js';
@@ -153,6 +154,7 @@ function occupyNode(context: ApplyContext, task: TaskEntry, node: NodeEntry): vo
   addUsage(node, task.schedulingClass, 1);
   addQueueUsage(state.queues, task, 1);
   chargeRateLimits(state, task);
+  chargeShare(task, 'attempt');
 
   state.queues.observer?.nodeChanged(node);
   // The instance now uses room that the node may have kept free for its service.

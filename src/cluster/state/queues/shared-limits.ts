@@ -9,7 +9,7 @@
  */
 
 import { invariant } from '../../../model/util/invariant.js';
-import type { QueueEntry, Queues } from '../entries.js';
+import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
 import { isPaused } from './paused.js';
 import { StartShares } from './start-shares.js';
 
@@ -26,6 +26,17 @@ export function haveSameLimit({ byName }: Queues, a: string, b: string): boolean
 /** The attempts that count towards the queue's concurrency, including those of its sharers. */
 export const countActive = ({ active, sharing }: QueueEntry): number =>
   active + (sharing?.active ?? 0);
+
+/** Counts a start towards its queue's share of a shared rate limit. */
+export function chargeShare(
+  { schedulingClass, options }: TaskEntry,
+  start: 'attempt' | 'stepRetry',
+): void {
+  const queue = schedulingClass.queueEntry;
+  const shares = findSharedLimit(queue)?.sharing?.shares;
+  if (start === 'attempt') shares?.recordStart(queue, options.priority);
+  else shares?.recordRetry(queue, options.priority);
+}
 
 /** Whether the queue, its limiter or the whole cluster is paused. */
 export function isQueuePaused(

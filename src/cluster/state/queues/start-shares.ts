@@ -8,12 +8,17 @@
  *   or while it has no workers.
  * - Each priority has positions of its own. Otherwise a stream of urgent tasks would carry all other
  *   queues along to the same position, and their weights would have no effect.
+ * - The retry of a step goes first, whatever its queue's position. It therefore moves only its own
+ *   queue on, and does not count as the latest start, which would carry the other queues along.
  * - Positions are not stored, so no outcome of `apply` may depend on them.
  *
  * Source: start-time fair queueing (Goyal, Vin and Cheng, 1996).
  */
 
 import { getOrCreate } from '../../../model/util/multimap.js';
+
+/** Otherwise the retries of an hour in which the other queues were idle would be held against a queue. */
+const MAX_RETRIES_AHEAD = 20;
 
 interface Sharer {
   readonly name: string;
@@ -46,9 +51,20 @@ export class StartShares {
 
   recordStart(queue: Sharer, priority: number): void {
     const position = this.getPosition(queue, priority);
-    const round = getOrCreate(this.#rounds, priority, () => ({ latest: 0, byQueue: new Map() }));
+    const round = this.#getRound(priority);
     round.latest = position;
     round.byQueue.set(queue.name, position);
+  }
+
+  /** Only for an object without a `base`. */
+  recordRetry(queue: Sharer, priority: number): void {
+    const position = this.getPosition(queue, priority);
+    const { latest, byQueue } = this.#getRound(priority);
+    byQueue.set(queue.name, Math.min(position, latest + MAX_RETRIES_AHEAD / queue.settings.weight));
+  }
+
+  #getRound(priority: number): Round {
+    return getOrCreate(this.#rounds, priority, () => ({ latest: 0, byQueue: new Map() }));
   }
 
   forget({ name }: Sharer): void {

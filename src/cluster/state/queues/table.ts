@@ -37,7 +37,7 @@ import {
   takeTurn,
   touchGroup,
 } from './groups.js';
-import { findSharedLimit, setLimiter } from './shared-limits.js';
+import { setLimiter } from './shared-limits.js';
 import { WaitTimes } from './wait-times.js';
 
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
@@ -210,16 +210,15 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
   touchGroup(queues, lane.group);
 }
 
-/** Charges a new attempt to the rate limits. Nothing refunds it. */
+/** Charges a new attempt, or the retry of a step, to the rate limits. Nothing refunds it. */
 export function chargeRateLimits(
   state: { readonly queues: Queues; readonly nowMs: ClusterTime },
-  { schedulingClass, lane, options }: TaskEntry,
+  { schedulingClass, lane }: TaskEntry,
 ): void {
   const { queues, nowMs } = state;
   const queue = schedulingClass.queueEntry;
   chargeQueue(queues, queue, nowMs);
   if (queue.limiter !== null) chargeQueue(queues, queue.limiter, nowMs);
-  findSharedLimit(queue)?.sharing?.shares.recordStart(queue, options.priority);
 
   if (lane === null) return;
   const { group } = lane;

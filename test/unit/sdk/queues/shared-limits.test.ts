@@ -21,14 +21,22 @@ async function open(t: Test, ses: object) {
         };
         await step('send', send, { maxAttempts: 3, backoff: { delay: 1 } });
       },
+      async stubborn(_: undefined, { step }) {
+        const send = () => {
+          throw new Error('busy');
+        };
+        await step('send', send, { maxAttempts: 100, backoff: { delay: 1, maxDelay: 1 } });
+      },
     },
   });
   t.teardown(() => cluster.close());
 
   const { client } = cluster;
   await client.apply({ queues: { receipts: SHARER, campaigns: SHARER, ses } });
-  const submit = async (queue: string, name: 'mail' | 'throttled' | 'flaky' = 'mail') =>
-    (await client.submit(name, undefined, { queue, maxAttempts: 1 })).id;
+  const submit = async (
+    queue: string,
+    name: 'mail' | 'throttled' | 'flaky' | 'stubborn' = 'mail',
+  ) => (await client.submit(name, undefined, { queue, maxAttempts: 1 })).id;
   return { cluster, client, submit, tries };
 }
 
@@ -116,4 +124,33 @@ t.test('a spent shared quota holds back the retries of steps', async (t) => {
 
   await cluster.advance('1h');
   t.equal(tries.length, 3);
+});
+
+t.test("the retries of one queue's steps leave the weights of the others in force", async (t) => {
+  const { cluster, client, submit, tries } = await open(t, { rateLimit: { max: 1, per: '1s' } });
+  await client.queues.update('receipts', { weight: 3 });
+  await client.queues.update('news', SHARER);
+  await client.queues.pause('ses');
+  for (let n = 0; n < 70; n++)
+    await Promise.all([submit('receipts'), submit('campaigns'), submit('news', 'flaky')]);
+  await client.queues.resume('ses');
+  await cluster.advance('100s');
+
+  const countSent = async (queue: string) => (await client.queues.get(queue)).counts.succeeded;
+  const starts = [await countSent('receipts'), await countSent('campaigns'), tries.length];
+  const shares = starts.map((count) => Math.round(count / 10) * 10);
+  t.same(shares, [60, 20, 20], `${starts}`);
+});
+
+t.test('retries from a time without rivals hold their queue up only briefly', async (t) => {
+  const { cluster, client, submit } = await open(t, { rateLimit: { max: 1, per: '1s' } });
+  await submit('receipts', 'stubborn');
+  await cluster.advance('3m');
+  await client.queues.pause('ses');
+  for (let n = 0; n < 70; n++) await submit('campaigns');
+  const id = await submit('receipts');
+  await client.queues.resume('ses');
+
+  await cluster.advance('30s');
+  t.equal((await client.getTask(id)).state, 'succeeded');
 });

@@ -19,7 +19,12 @@ import { systemClock } from '../../../src/shared/clock.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import { findDockerSocket } from '../../../src/worker/executors/docker/docker-config.js';
 import { pullImage } from '../../../src/worker/executors/docker/images/pull.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
+import {
+  ENGINE,
+  HAS_CONTAINERD_STORE,
+  IMAGE,
+  PrivateEngine,
+} from '../../support/containers/private-engine.js';
 import { childrenOf } from '../../support/e2e/children.js';
 import t from '../../support/exact-tap.js';
 import { LocalCluster } from '../../support/local-cluster.js';
@@ -353,8 +358,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       engine.docker('push', `${image}:new`);
       engine.docker('rmi', `${image}:new`);
       await pullHere(`${image}:new`);
-      // Podman names no sizes in so short a download.
-      if (ENGINE === 'podman') t.equal(messages[0], `pulling the image ${image}:new`);
+      // Podman and the containerd store name no sizes in so short a download.
+      if (ENGINE === 'podman' || HAS_CONTAINERD_STORE)
+        t.equal(messages[0], `pulling the image ${image}:new`);
       else t.match(messages[1], /^pulling the image .*: [\d.]+ of [\d.]+ MiB$/);
 
       // With each form of Docker's configuration, the worker can pull exactly if `docker pull` can.

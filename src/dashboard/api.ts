@@ -1,8 +1,9 @@
-/** The dashboard's requests to the HTTP API, with their retries and paging. */
+/** The dashboard's requests to the HTTP API, and their paging. Writes go through write.ts. */
+import { ID_PATTERN } from '../model/ids.js';
 import { parseDocument, stringifyJson } from '../model/util/json-numbers.js';
 import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
-import { takesStamp, toStampHeaders } from '../protocol/late-write-headers.js';
+import { RETRYABLE_CODES } from '../protocol/repeats.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
 import { loginHeader } from '../protocol/token.js';
 
@@ -18,6 +19,10 @@ export class ApiError extends Error {
   }
 }
 
+/** An error that a form has found itself, in the same shape as an error from a manager. */
+export const invalid = (path: readonly string[], reason: string): ApiError =>
+  new ApiError('invalidRequest', formatFieldProblem({ path, reason }), { path, reason });
+
 export interface ApiInput<Name extends JsonRoute> {
   readonly params?: ParamsOf<Name>;
   /** A parameter that is undefined or empty is left out. */
@@ -26,6 +31,8 @@ export interface ApiInput<Name extends JsonRoute> {
 }
 
 const TIMEOUT_MS = 30_000;
+const BAD_NAME =
+  'is not a valid name: use up to 128 letters, digits and . _ : -, and begin with a letter or digit';
 
 export const formatQuery = (query: object): string => {
   const parameters = Object.entries(query)
@@ -34,78 +41,46 @@ export const formatQuery = (query: object): string => {
   return parameters.length === 0 ? '' : `?${new URLSearchParams(parameters)}`;
 };
 
-/** The tries of one call, which are numbered so that the leader can refuse a try that is late. */
-export class Tries {
-  // A page without HTTPS has no `crypto.randomUUID`.
-  readonly #id = crypto.getRandomValues(new Uint16Array(10)).join('-');
-  #count = 0;
-
-  next() {
-    return { id: this.#id, tryNumber: ++this.#count };
-  }
+export interface RequestOptions {
+  readonly headers?: Record<string, string>;
+  readonly timeoutMs?: number;
 }
 
-/**
- * Calls the manager that served this page. Rejects with ApiError. To repeat a write, pass the
- * `tries` from `callWithRetries`.
- */
-export async function callApi<Name extends JsonRoute>(
+/** Sends one request to the manager that served this page. Rejects with ApiError. */
+export function callApi<Name extends JsonRoute>(
   name: Name,
   { params, query, body }: ApiInput<Name> = {},
-  tries = new Tries(),
+  options: RequestOptions = {},
 ): Promise<ResponseOf<Name>> {
   const { method, path } = routes[name];
   const { id = '' } = (params ?? {}) as { readonly id?: string };
   const url = path.replace(':id', encodeURIComponent(id)) + formatQuery(query ?? {});
-  const send = (headers = {}) =>
-    request(method, url, body ?? undefined, { ...getLoginHeaders(), ...headers }) as Promise<
-      ResponseOf<Name>
-    >;
-  // The proxy of `quorate dashboard` handles a logout by itself, even if no manager responds.
-  if (!takesStamp(name) || name === 'deleteLogin') return send();
-
-  // A page stays open through many elections and seldom writes, so each write asks for the term.
-  const sendWithStamp = async () => {
-    const { term } = await callApi('getLeader');
-    return send(toStampHeaders({ term, call: tries.next() }));
-  };
-  return sendWithStamp().catch((error: ApiError) => {
-    if (error.code !== 'wrongTerm') throw error;
-    return sendWithStamp();
-  });
+  return request(method, url, body ?? undefined, options) as Promise<ResponseOf<Name>>;
 }
 
 export const sleep = (ms: number): Promise<void> =>
   new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Errors after which a call is repeated, as the SDK does. */
-const TRANSIENT = [
-  'unreachable',
-  'noLeader',
-  'notReady',
-  'outcomeUnknown',
-  'shuttingDown',
-  'overloaded',
-  'wrongTerm',
-];
-export const isTransient = (error: ApiError | null): boolean =>
-  TRANSIENT.includes(error?.code ?? '');
-const MAX_CALLS = 15;
+/** Whether the same call may succeed a little later. */
+export const isTransient = ({ code }: ApiError): boolean =>
+  code === 'unreachable' || code === 'wrongTerm' || RETRYABLE_CODES.has(code);
+
+const REPEAT_FOR_MS = 20_000;
 const RETRY_MS = 1000;
 
-/** Repeats an idempotent call through a failover, until `signal` aborts. Rejects with ApiError. */
+/** Repeats a call through a failover, until `signal` aborts. Rejects with the last ApiError. */
 export async function callWithRetries<Data>(
-  call: (tries: Tries) => Promise<Data>,
-  signal: AbortSignal,
+  call: () => Promise<Data>,
+  signal?: AbortSignal,
 ): Promise<Data> {
-  const tries = new Tries();
-  for (let calls = 1; ; calls++) {
+  const deadlineAt = Date.now() + REPEAT_FOR_MS;
+  for (;;) {
     try {
-      return await call(tries);
+      return await call();
     } catch (error) {
-      if (!isTransient(error as ApiError) || calls === MAX_CALLS) throw error;
+      if (!isTransient(error as ApiError)) throw error;
       await sleep(RETRY_MS);
-      if (signal.aborted) throw error;
+      if (signal?.aborted || Date.now() > deadlineAt) throw error;
     }
   }
 }
@@ -138,7 +113,7 @@ export function uniqueById<Item extends { readonly id: string }>(items: readonly
 /** Exchanges a token or a key for a login, which all tabs of this origin then use. */
 export async function logIn(authorization: string): Promise<void> {
   const { method, path } = routes.createLogin;
-  const login = await request(method, path, undefined, { authorization });
+  const login = await request(method, path, undefined, { headers: { authorization } });
   localStorage.setItem(STORAGE_KEY, (login as ResponseOf<'createLogin'>).credential);
 }
 
@@ -155,8 +130,9 @@ async function request(
   method: string,
   url: string,
   body: unknown,
-  headers = getLoginHeaders(),
+  { headers: given, timeoutMs = TIMEOUT_MS }: RequestOptions,
 ): Promise<unknown> {
+  const headers = { ...getLoginHeaders(), ...given };
   const json =
     body === undefined
       ? {}
@@ -165,9 +141,9 @@ async function request(
     method,
     headers,
     ...json,
-    signal: AbortSignal.timeout(TIMEOUT_MS),
-  }).catch((error: Error) => {
-    throw new ApiError('unreachable', `no response: ${error.message}`);
+    signal: AbortSignal.timeout(timeoutMs),
+  }).catch(() => {
+    throw new ApiError('unreachable', 'the manager does not respond');
   });
 
   const data = await response
@@ -184,9 +160,12 @@ async function request(
     path = [],
     reason,
   } = (data ?? {}) as Partial<Problem>;
+  // The manager's own text advises programs, for example to send `?consistency=stale`.
+  if (code === 'noLeader') throw new ApiError(code, 'the cluster has no leader at the moment');
   // Only an error about one field of the request has a `reason`.
   if (reason === undefined) throw new ApiError(code, detail);
-  throw new ApiError(code, formatFieldProblem({ path, reason }), { path, reason });
+  const problem = { path, reason: reason.replace(`does not match ${ID_PATTERN}`, BAD_NAME) };
+  throw new ApiError(code, formatFieldProblem(problem), problem);
 }
 
 /**

@@ -1,6 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
-import { type ApiError, callApi } from './api.js';
+import { type ApiError, callApi, getLoginHeaders } from './api.js';
+import { ConnectionBanner, useConnection } from './connection.js';
 import { follow } from './follow.js';
 import { Frame } from './frame.js';
 import { useLoader, useQuery } from './hooks.js';
@@ -11,10 +12,7 @@ import type { ViewProps } from './view-props.js';
 import { Login } from './views/login.js';
 
 const POLL_MS = 2000;
-/**
- * The caller's identity is polled, because the first request may fail, and because another tab may
- * change the login.
- */
+/** The caller's identity is polled, because the first request may fail. */
 const CALLER_POLL_MS = 10_000;
 const MAX_EVENTS = 30;
 /** The event types that are listed. Ordinary task events can come by the thousand per second. */
@@ -28,8 +26,28 @@ const AUTH_ERRORS: ReadonlySet<string> = new Set([
   'permissionDenied',
 ]);
 
-/** The root of the dashboard. It loads what all views need, and shows the login or a page. */
+const readLogin = (): string => getLoginHeaders()['authorization'] ?? '';
+
+/** The root of the dashboard. Each login gets a new `Session`, so nothing that it loads outlives it. */
 export function App() {
+  const [login, setLogin] = useState(readLogin);
+  const onLoginChange = (): void => setLogin(readLogin());
+
+  // Another tab can change the login, also while the browser has put this page into its history.
+  useEffect(() => {
+    addEventListener('storage', onLoginChange);
+    addEventListener('pageshow', onLoginChange);
+    return () => {
+      removeEventListener('storage', onLoginChange);
+      removeEventListener('pageshow', onLoginChange);
+    };
+  }, []);
+
+  return <Session key={login} onLogin={onLoginChange} />;
+}
+
+/** Loads what all views need, and shows the login or a page. */
+function Session({ onLogin }: { readonly onLogin: () => void }) {
   const route = useLocation();
   const { response, error: failure, refresh } = useLoader(readOverview, {}, POLL_MS);
   const overview = response?.overview ?? null;
@@ -37,16 +55,15 @@ export function App() {
   const caller = useQuery('whoAmI', {}, CALLER_POLL_MS);
   const loggedIn = overview !== null;
   const { events, live } = useRecentEvents(loggedIn);
+  const needsLogin = error !== null && AUTH_ERRORS.has(error.code);
+  const connection = useConnection(needsLogin ? null : error, response?.respondedAt ?? null, live);
 
-  if (error !== null && AUTH_ERRORS.has(error.code))
+  if (needsLogin)
     return (
-      <Login
-        error={error}
-        done={() => {
-          caller.refresh();
-          refresh();
-        }}
-      />
+      <>
+        <ConnectionBanner connection={connection} cluster={null} />
+        <Login error={error} done={onLogin} />
+      </>
     );
 
   // Views wait for the caller's permissions, so that they request nothing that is forbidden.
@@ -54,9 +71,12 @@ export function App() {
     caller.response === null && (caller.error === null || AUTH_ERRORS.has(caller.error.code));
   if (overview === null || awaitsCaller)
     return (
-      <main class="alone">
-        <p role="status">{error === null ? 'Loading…' : `No response yet: ${error.message}`}</p>
-      </main>
+      <>
+        <ConnectionBanner connection={connection} cluster={null} />
+        <main class="alone">
+          <p role="status">{error === null ? 'Loading…' : `No response yet: ${error.message}`}</p>
+        </main>
+      </>
     );
 
   const props: ViewProps = {
@@ -74,15 +94,15 @@ export function App() {
       cluster={overview.cluster}
       path={route.path}
       login={caller.response?.role == null ? null : caller.response.name}
-      connection={{ error, respondedAt, live }}
+      connection={connection}
     >
       <Page {...props} path={route.path} />
     </Frame>
   );
 }
 
-/** When the leader last responded, which tells the user how old the data is. */
-let respondedAt = Date.now();
+/** When the leader last responded to this page, which tells the user how old the data is. */
+let respondedAt: number | null = null;
 
 /** Asks the leader for the overview. If that fails, asks the manager that served this page. */
 async function readOverview() {
@@ -90,13 +110,17 @@ async function readOverview() {
     const overview = await callApi('getOverview');
     syncClock(overview.at);
     respondedAt = Date.now();
-    return { overview, leaderError: null };
+    return { overview, respondedAt, leaderError: null };
   } catch (failed) {
     const leaderError = failed as ApiError;
     if (AUTH_ERRORS.has(leaderError.code)) throw leaderError;
 
     const stale = callApi('getOverview', { query: { consistency: 'stale' } });
-    return { overview: await stale.catch(() => Promise.reject(leaderError)), leaderError };
+    return {
+      overview: await stale.catch(() => Promise.reject(leaderError)),
+      respondedAt,
+      leaderError,
+    };
   }
 }
 

@@ -2,19 +2,11 @@ import { type ComponentChildren, createContext } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import { PAGES } from '../protocol/dashboard-pages.js';
 import type { ClusterView } from '../protocol/schemas/cluster.js';
-import { type ApiError, logOut } from './api.js';
+import { logOut } from './api.js';
 import { State } from './components/common.js';
+import { type Connection, ConnectionBanner } from './connection.js';
 import { linkTo } from './router.js';
-import { duration, LOCAL_ZONE } from './text.js';
-
-interface Connection {
-  /** Why the last poll failed, or null. */
-  readonly error: ApiError | null;
-  /** When the last poll succeeded, by the clock of this machine. */
-  readonly respondedAt: number;
-  /** Whether the last request for events has succeeded. */
-  readonly live: boolean;
-}
+import { LOCAL_ZONE } from './text.js';
 
 const SetSubject = createContext((_subject: string | null) => {});
 
@@ -49,6 +41,10 @@ export function Frame({
   const title = [subject ?? id, pageTitle, clusterName, 'Quorate'].filter(Boolean).join(' · ');
   useEffect(() => {
     document.title = title;
+    // The title may name a task, which the next login must not see.
+    return () => {
+      document.title = 'Quorate';
+    };
   }, [title]);
 
   const main = useFocusOnChange(linkTo(path));
@@ -73,7 +69,7 @@ export function Frame({
         </State>
         {login !== null && <LogoutButton name={login} />}
       </header>
-      <StaleBanner {...connection} managers={cluster.managers} />
+      <ConnectionBanner connection={connection} cluster={cluster} />
       <main ref={main} tabIndex={-1} aria-label={id ?? pageTitle}>
         <SetSubject.Provider value={setSubject}>{children}</SetSubject.Provider>
       </main>
@@ -111,50 +107,11 @@ function LogoutButton({ name }: { readonly name: string }) {
       onClick={() =>
         void logOut().then(
           () => location.reload(),
-          (error: Error) => alert(`You are still logged in: ${error.message}`),
+          (error: Error) => alert(`You may still be logged in: ${error.message}`),
         )
       }
     >
       Log out
     </button>
-  );
-}
-
-/** Warns that the page shows old data. */
-function StaleBanner({
-  error,
-  respondedAt,
-  managers,
-}: Connection & { readonly managers: ClusterView['managers'] }) {
-  // The empty element stays, so that screen readers announce a text that appears in it later.
-  if (error === null) return <div role="status" />;
-
-  const old = `What you see is ${duration(Date.now() - respondedAt)} old.`;
-  if (error.code === 'noLeader')
-    return (
-      <div role="status" class="trouble">
-        <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue,
-        and nothing is lost.
-      </div>
-    );
-
-  if (error.code !== 'unreachable')
-    return (
-      <div role="status" class="trouble">
-        <b>This page could not be updated.</b> {old} The manager responded: {error.message}
-      </div>
-    );
-
-  const others = managers.filter(({ address }) => new URL(address).host !== location.host);
-  return (
-    <div role="status" class="trouble">
-      <b>This manager does not respond.</b> {old} The page reconnects by itself.{' '}
-      {others.length > 0 && 'Other managers: '}
-      {others.map(({ name, address }) => (
-        <a key={name} href={`${address}${location.pathname}${location.search}`}>
-          {name}
-        </a>
-      ))}
-    </div>
   );
 }

@@ -107,13 +107,17 @@ export function useAction(done = () => {}) {
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError | null>(null);
 
+  // Buttons stay enabled during the work, because a disabled button would lose the focus.
   const run = (work: () => Promise<unknown>): void => {
+    if (busy) return;
     setBusy(true);
     setError(null);
     work()
       .finally(() => setBusy(false))
       .then(done, (thrown: unknown) =>
-        setError(thrown instanceof ApiError ? thrown : new ApiError('internal', String(thrown))),
+        setError(
+          thrown instanceof ApiError ? thrown : new ApiError('internal', (thrown as Error).message),
+        ),
       );
   };
   return { busy, error, run };

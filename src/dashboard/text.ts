@@ -53,12 +53,23 @@ function formatIn(
   }
 }
 
-/** For example `Thu 18:00`. With `timeZone`, the text names its zone. */
+/** Within this time from now, a weekday names only one day. */
+const NEAR_MS = 6 * 86_400_000;
+
+/**
+ * For example `Thu 18:00`, or `Thu, 24 Dec 2026, 18:00` for a day that is far away. With `timeZone`,
+ * the text names its zone.
+ */
 export const formatDayTime = (at: number, timeZone?: string | null): string =>
   formatIn(
     at,
     {
       weekday: 'short',
+      ...(Math.abs(at - clusterNow()) > NEAR_MS && {
+        day: 'numeric',
+        month: 'short',
+        year: 'numeric',
+      }),
       hour: '2-digit',
       minute: '2-digit',
       timeZoneName: timeZone ? 'short' : undefined,
@@ -69,6 +80,12 @@ export const formatDayTime = (at: number, timeZone?: string | null): string =>
 /** For example `24 Dec 2026, 18:00:00 CET`. */
 export const formatDateTime = (at: number, timeZone?: string | null): string =>
   formatIn(at, { dateStyle: 'medium', timeStyle: 'long' }, timeZone);
+
+const UTC_TIME = /(\d{4}-\d\d-\d\d) (\d\d:\d\d(?::\d\d)?) UTC/g;
+/** A manager does not know the browser's zone, so its sentences have times in UTC. */
+export const toLocalTimes = (sentence: string): string =>
+  sentence.replace(UTC_TIME, (_, day, time) => formatDateTime(Date.parse(`${day}T${time}Z`)));
+
 export const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one

@@ -27,3 +27,7 @@ export const KEY_PARAMETER = 'login';
 
 /** The authorization header with which the page exchanges that key for a login. */
 export const keyHeader = (key: string): string => `Key ${key}`;
+
+/** Whether a person has opened this address in a browser, and it is not an address of the API. */
+export const asksForPage = (method: string, url: string, accept = ''): boolean =>
+  method === 'GET' && accept.includes('text/html') && !/^\/v1\b/.test(url);

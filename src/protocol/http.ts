@@ -93,6 +93,9 @@ const TaskFilterFields = {
   handler: Id,
   queue: Id,
   group: Type.String({ minLength: 1, maxLength: 128 }),
+  hasGroup: Type.Boolean({
+    description: 'With `false`, selects the tasks without a group. With `true`, selects the others',
+  }),
   key: Type.String({
     minLength: 1,
     maxLength: 256,
@@ -119,6 +122,9 @@ const TaskFilterFields = {
     maxLength: 256,
     description:
       'Selects the tasks that contain this text in their id, command, input, output, value or error',
+  }),
+  ignoreCase: Type.Boolean({
+    description: 'With `true`, `text` also matches where upper and lower case differ',
   }),
   fingerprint: Fingerprint,
 };

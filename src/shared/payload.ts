@@ -8,6 +8,7 @@
  * length and its hash. A *holder* is an object in a response that has a payload: either a
  * result, or a task's `run`, which names the handler and its input.
  */
+
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
@@ -19,6 +20,7 @@ import {
   type SerializedValue,
 } from '../model/tasks/payload.js';
 import { compressedBytes } from '../model/tasks/payload-size.js';
+import { foldCase } from '../model/text/fold-case.js';
 import { shareAcrossCopies } from '../model/util/instanceof.js';
 import {
   type NumberParser,
@@ -208,9 +210,17 @@ function nullIfInvalid<Value>(read: () => Value): Value | null {
 }
 
 /** Whether the plain bytes contain the text. An invalid payload contains nothing. */
-export const payloadContains = (payload: EncodedPayload, text: string): boolean =>
+export function payloadContains(
+  payload: EncodedPayload,
+  text: string,
+  ignoreCase = false,
+): boolean {
+  const bytes = nullIfInvalid(() => expand(payload));
+  if (bytes === null) return false;
+  if (ignoreCase) return foldCase(bytes.toString()).includes(foldCase(text));
   // A search for a string, instead of for its bytes, has aborted Node.js 24.24.
-  nullIfInvalid(() => expand(payload).includes(Buffer.from(text))) === true;
+  return bytes.includes(Buffer.from(text));
+}
 
 /** The input of a run, or null if its payload is invalid. */
 export const inputOf = ({ input = null, payload }: Holder): unknown =>

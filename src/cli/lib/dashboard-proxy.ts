@@ -11,7 +11,13 @@ import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { createTrust, type Trust } from '../../client/access/trust.js';
 import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
-import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/dashboard-pages.js';
+import {
+  asksForPage,
+  KEY_PARAMETER,
+  keyHeader,
+  PAGE_ASSETS,
+  PAGES,
+} from '../../protocol/dashboard-pages.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { CALL_HEADER, TERM_HEADER } from '../../protocol/late-write-headers.js';
 import type { Route } from '../../protocol/routes/route.js';
@@ -122,7 +128,10 @@ export class DashboardProxy {
     const isRoute = (route: Route): boolean => method === route.method && url === route.path;
     if (isRoute(routes.createLogin)) return this.#logIn(headers.authorization ?? '', reply);
     const isLoggedIn = headers.authorization === loginHeader(this.#credential);
-    const isAllowed = isLoggedIn || (method === 'GET' && isPageFile(url));
+    // A mistyped address gets the first page, which then says that there is no such view.
+    const isMistyped = asksForPage(method ?? '', url, headers.accept) && !isPageFile(url);
+    if (isMistyped) request.url = '/';
+    const isAllowed = isLoggedIn || isMistyped || (method === 'GET' && isPageFile(url));
     if (!isAllowed) return sendNotLoggedIn(reply);
     if (isRoute(routes.deleteLogin)) return this.#logOut(reply);
 

@@ -10,22 +10,11 @@
  * python/quorate/client/_managers.py has the same rule.
  */
 
-import { type ErrorCode, fromProblem, QuorateError } from '../../protocol/errors.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { ResponseOf } from '../../protocol/http.js';
+import { isConclusive } from '../../protocol/repeats.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { OperationResult } from '../transport/retry.js';
-
-const CONCLUSIVE_CODES: ReadonlySet<string> = new Set<ErrorCode>([
-  // The request itself is at fault, so the first attempt was refused too.
-  'invalidRequest',
-  'bodyTooLarge',
-  // A task has the id already, so the first attempt cannot create a task any more.
-  'taskConflict',
-  'taskFinished',
-]);
-
-/** Whether this error of a repeated submit also says what has become of the earlier attempts. */
-export const isConclusive = (code: string): boolean => CONCLUSIVE_CODES.has(code);
 
 /** `subject` names what was submitted, such as `task a`. `reason` says why the repeat failed. */
 export const mayHaveBeenSubmitted = (subject: string, reason: string): QuorateError =>

@@ -17,6 +17,7 @@ import {
   type Problem,
   QuorateError,
 } from '../../protocol/errors.js';
+import { isConclusive, RETRYABLE_CODES } from '../../protocol/repeats.js';
 import type { SubmitRequest, SubmitResult } from '../../protocol/schemas/tasks.js';
 import { type Clock, pause } from '../../shared/clock.js';
 import { toRejectedResult } from '../errors.js';
@@ -24,10 +25,9 @@ import {
   execute,
   type OperationResult,
   overloadBackoffMs,
-  RETRYABLE_CODES,
   type RetryContext,
 } from '../transport/retry.js';
-import { isConclusive, mayHaveBeenSubmitted } from './refused-repeat.js';
+import { mayHaveBeenSubmitted } from './refused-repeat.js';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {

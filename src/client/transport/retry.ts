@@ -21,7 +21,7 @@
  *   and `overloaded` tell the caller that nothing has happened.
  */
 
-import { type ErrorCode, type Problem, QuorateError } from '../../protocol/errors.js';
+import { type Problem, QuorateError } from '../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import {
   CALL_ID_LENGTH,
@@ -29,6 +29,7 @@ import {
   UNKNOWN_TERM,
   type WriteStamp,
 } from '../../protocol/late-write-headers.js';
+import { RETRYABLE_CODES, USABLE_WINDOW_SHARE } from '../../protocol/repeats.js';
 import { isSubmit, isWrite, type RouteName, routes } from '../../protocol/routes.js';
 import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.js';
 import { type Clock, pause } from '../../shared/clock.js';
@@ -91,22 +92,6 @@ const NO_BACKOFF = 0;
 /** The pause of a call that needs no leader, after it has tried every manager. */
 const ROUND_PAUSE_MS = 100;
 
-/**
- * A submit is repeated only within this share of the retry window. The rest of the window leaves
- * time for the repeated submit to reach the log.
- */
-const USABLE_WINDOW_SHARE = 0.9;
-
-/** After these errors another manager may serve the call, or the same manager a little later. */
-export const RETRYABLE_CODES: ReadonlySet<string> = new Set<ErrorCode>([
-  'overloaded',
-  'noLeader',
-  'outcomeUnknown',
-  'shuttingDown',
-  'notBootstrapped',
-  'wrongCluster',
-  'staleTimeline',
-]);
 /**
  * After `wrongTerm`, a write is repeated at once, but only this often. Managers behind one address
  * may disagree about the term for a while.

@@ -1,5 +1,4 @@
 import type { ComponentChildren, ComponentProps } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
 import { linkTo } from '../router.js';
 import { clusterNow, duration, formatDateTime } from '../text.js';
 
@@ -42,41 +41,6 @@ export const NodeLink = ({
   readonly id: string | null;
   readonly isLinked: boolean;
 }) => (id !== null && isLinked ? <PageLink page="nodes" id={id} /> : <span>{id ?? '–'}</span>);
-
-/** How long a ConfirmButton waits for the second click. */
-const CONFIRM_MS = 4000;
-
-/** A button for an action that cannot be undone. The user must click it twice. */
-export function ConfirmButton({
-  text,
-  disabled = false,
-  act,
-}: {
-  readonly text: string;
-  readonly disabled?: boolean;
-  readonly act: () => void;
-}) {
-  const [confirming, setConfirming] = useState(false);
-  useEffect(() => {
-    if (!confirming) return;
-    const timer = setTimeout(() => setConfirming(false), CONFIRM_MS);
-    return () => clearTimeout(timer);
-  }, [confirming]);
-
-  return (
-    <button
-      type="button"
-      disabled={disabled}
-      class={confirming ? 'sure' : ''}
-      onClick={() => {
-        if (confirming) act();
-        setConfirming(!confirming);
-      }}
-    >
-      {confirming ? `${text}: are you sure?` : text}
-    </button>
-  );
-}
 
 export const Section = ({
   title,

@@ -1,7 +1,9 @@
 import type { ComponentChildren, ComponentProps, RefObject } from 'preact';
-import { useId, useLayoutEffect } from 'preact/hooks';
+import { useId, useLayoutEffect, useRef } from 'preact/hooks';
+import { parseDurationMs } from '../../model/text/durations.js';
+import { invalid } from '../api.js';
 
-/** A modal dialog, which is open from its first render on. */
+/** A modal dialog, which is open from its first render on. Escape asks before it discards input. */
 export function Dialog({
   element,
   title,
@@ -15,8 +17,20 @@ export function Dialog({
   readonly onCancel?: (event: Event) => void;
 }) {
   useLayoutEffect(() => element.current?.showModal(), []);
+
+  const isEdited = useRef(false);
+  const onInput = (): void => {
+    isEdited.current = true;
+  };
+  // The event `cancel` would not do, because a browser lets a page prevent it only once in a row.
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== 'Escape' || !isEdited.current) return;
+    event.preventDefault();
+    if (confirm('Discard what you have entered?')) element.current?.close();
+  };
+
   return (
-    <dialog ref={element} aria-label={title} {...events}>
+    <dialog ref={element} aria-label={title} onInput={onInput} onKeyDown={onKeyDown} {...events}>
       <h2>{title}</h2>
       {children}
     </dialog>
@@ -103,3 +117,13 @@ export const Choice = ({
 /** Converts a field to a number if possible. Other text is left for the API to validate. */
 export const toNumberOrText = (text: string): number | string =>
   Number.isFinite(Number(text)) ? Number(text) : text.trim();
+
+/** Checks the field at `path`. It needs a unit, because the API reads a number as milliseconds. */
+export function toDuration(path: readonly string[], field: string): string {
+  const text = field.trim();
+  if (!Number.isNaN(parseDurationMs(text))) return text;
+  throw invalid(
+    path,
+    `"${text}" is not a valid duration: write it with a unit, such as 30s, 5m or 1h30m`,
+  );
+}

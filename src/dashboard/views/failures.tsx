@@ -1,8 +1,9 @@
+import { Fragment } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { inScope, toScope } from '../../model/access/scope.js';
 import type { ErrorGroup } from '../../model/tasks/error-groups.js';
 import { pluralize } from '../../model/text/counts.js';
-import { ErrorMessage } from '../components/common.js';
+import { Ago, ErrorMessage } from '../components/common.js';
 import { Form } from '../components/form.js';
 import type { Caller } from '../rights.js';
 import { linkTo, navigate, type Query } from '../router.js';
@@ -43,6 +44,8 @@ export function Failures({ query, role, scope }: ViewProps) {
   const filter = useMemo(() => readFilter(query), [address]);
   const error = findFilterError(filter);
   const { queue } = filter;
+  // A retry makes the figures wrong, so they are dropped instead of shown during the next search.
+  const [retries, setRetries] = useState(0);
 
   const renderResults = () => {
     if (error !== null) return <ErrorMessage error={error} />;
@@ -53,10 +56,14 @@ export function Failures({ query, role, scope }: ViewProps) {
         </p>
       );
     return (
-      <>
-        <RetryingGroups key={`retrying ${address}`} filter={filter} />
-        <Groups key={address} filter={filter} caller={{ role, scope }} />
-      </>
+      <Fragment key={`${address} ${retries}`}>
+        <RetryingGroups filter={filter} />
+        <Groups
+          filter={filter}
+          caller={{ role, scope }}
+          onRetried={() => setRetries(retries + 1)}
+        />
+      </Fragment>
     );
   };
 
@@ -140,7 +147,7 @@ function RetryingGroups({ filter: given }: { readonly filter: Filter }) {
       <p class="quiet">
         {isComplete ? '' : 'At least '}
         {pluralize(count, 'task is', 'tasks are')} waiting for a retry. These are their latest
-        errors, in {pluralize(groups.length, 'group')}.
+        errors, in {pluralize(groups.length, 'group')}. Counted <Ago at={found.at} />.
       </p>
       {groups.slice(0, shown).map((group) => (
         <Group key={group.fingerprint} group={group} filter={filter} axis={axis} retry={null} />
@@ -154,11 +161,18 @@ function RetryingGroups({ filter: given }: { readonly filter: Filter }) {
   );
 }
 
-function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: Caller }) {
-  const { found, error, isSearching, reload, searchFurther } = useErrorGroups(filter);
+function Groups({
+  filter,
+  caller,
+  onRetried,
+}: {
+  readonly filter: Filter;
+  readonly caller: Caller;
+  readonly onRetried: () => void;
+}) {
+  const { found, error, isSearching, refresh, searchFurther } = useErrorGroups(filter);
   const [shown, setShown] = useState(GROUPS_PER_PAGE);
-  // A fingerprint identifies a group. While it is set, the dialog that retries the group is open.
-  const [fingerprintToRetry, setFingerprintToRetry] = useState<string | null>(null);
+  const [groupToRetry, setGroupToRetry] = useState<ErrorGroup | null>(null);
 
   if (found === null)
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
@@ -181,13 +195,19 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
           </>
         )}
       </p>
+      <p class="quiet">
+        Counted <Ago at={found.at} />.{' '}
+        <button type="button" aria-disabled={isSearching} onClick={refresh}>
+          Refresh
+        </button>
+      </p>
       {groups.slice(0, shown).map((group) => (
         <Group
           key={group.fingerprint || group.ids[0]}
           group={group}
           filter={filter}
           axis={axis}
-          retry={canRetry(caller, group) ? () => setFingerprintToRetry(group.fingerprint) : null}
+          retry={canRetry(caller, group) ? () => setGroupToRetry(group) : null}
         />
       ))}
       {groups.length > shown && (
@@ -195,15 +215,16 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
           Show more groups
         </button>
       )}
-      {fingerprintToRetry !== null && (
+      {groupToRetry !== null && (
         <BulkDialog
           action={RETRY_GROUP}
           rows={null}
-          filter={{ state: 'failed', ...filter, fingerprint: fingerprintToRetry }}
+          filter={{ state: 'failed', ...filter, fingerprint: groupToRetry.fingerprint }}
+          sampleError={`${groupToRetry.what}: ${groupToRetry.sample}`}
           caller={caller}
           onClose={(hasRun) => {
-            setFingerprintToRetry(null);
-            if (hasRun) reload();
+            setGroupToRetry(null);
+            if (hasRun) onRetried();
           }}
         />
       )}

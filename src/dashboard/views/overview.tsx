@@ -189,12 +189,16 @@ function LastBackup({ overview: { at, cluster } }: { readonly overview: Overview
   );
 }
 
+/** Raft's names for the two rounds of an election mean nothing to a user. */
+const describeRole = (role: string): string =>
+  role === 'preCandidate' || role === 'candidate' ? 'electing' : role;
+
 function Managers({ overview: { managers, cluster } }: { readonly overview: Overview }) {
   // Only the leader knows each manager's lag, and for how long it has been disconnected
   // (`silentMs`). If a follower has answered, `managers` is null.
   const rows =
     managers?.map((manager) => ({ ...manager, role: formatManagerRole(manager) })) ??
-    cluster.managers.map(({ name, role }) => ({ name, role, lag: null }));
+    cluster.managers.map(({ name, role }) => ({ name, role: describeRole(role), lag: null }));
 
   const columns: Column<(typeof rows)[number]>[] = [
     { title: 'Name', cell: ({ name }) => name },

@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks';
-import { callApi } from '../api.js';
+import { ActionButton } from '../components/action-button.js';
 import { ErrorMessage, Section, type Tab, Tabs } from '../components/common.js';
 import { Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
@@ -9,6 +9,7 @@ import { can } from '../rights.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
+import { write } from '../write.js';
 
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;
@@ -53,9 +54,9 @@ export function Queues({
         <p>
           The whole cluster is paused: no task starts.{' '}
           {canResumeCluster && (
-            <button type="button" onClick={() => resume.run(() => callApi('resume', { body: {} }))}>
+            <ActionButton act={() => resume.run(() => write('resume', { body: {} }))}>
               Resume the cluster
-            </button>
+            </ActionButton>
           )}
         </p>
       )}

@@ -2,8 +2,9 @@ import { getCondition } from '../../model/tasks/condition.js';
 import { summarizeError } from '../../model/tasks/error-text.js';
 import { pluralize } from '../../model/text/counts.js';
 import { formatRun } from '../../protocol/text/run.js';
-import { Ago, ErrorMessage, Section, State } from '../components/common.js';
+import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
+import { TaskExplanation } from '../components/explanation.js';
 import { FactList } from '../components/fact-list.js';
 import { type Column, Table } from '../components/table.js';
 import { TaskName } from '../components/task-name.js';
@@ -13,7 +14,14 @@ import { count, formatDateTime, formatDayTime, LOCAL_ZONE } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, type Props, ScheduleState } from './schedules/facts.js';
-import { labelOf, MAX_RUNS, type Run, runsWorkflows, useRuns } from './schedules/runs.js';
+import {
+  labelOf,
+  MAX_RUNS,
+  MAX_UNFINISHED_RUNS,
+  type Run,
+  runsWorkflows,
+  useRuns,
+} from './schedules/runs.js';
 
 const POLL_MS = 2000;
 const OVERLAPS = {
@@ -61,7 +69,7 @@ const RUN_COLUMNS: Column<Run>[] = [
 
 function Details({ schedule }: Props) {
   const { runs: all, error } = useRuns(schedule, 'all');
-  const runs = all.slice(0, MAX_RUNS);
+  const runs = all.filter(({ finishedAt }, index) => finishedAt === null || index < MAX_RUNS);
   // A failing schedule shows its last error even if that run is too old for the table.
   const failed = (schedule.failing ? all : runs).find(({ state }) => state === 'failed');
   const allRuns = { label: labelOf(schedule), kind: runsWorkflows(schedule) ? 'workflow' : '' };
@@ -73,6 +81,7 @@ function Details({ schedule }: Props) {
           <ErrorView error={failed.error ?? 'The run failed.'} errors={failed.errors} />
         </Section>
       )}
+      <WaitingRuns runs={all} />
       <Section title="Recent runs">
         <p>
           <Outcomes schedule={schedule} />
@@ -87,6 +96,27 @@ function Details({ schedule }: Props) {
       </Section>
       <Definition schedule={schedule} />
     </>
+  );
+}
+
+/** How many runs wait, and why the oldest of them waits. `runs` has the newest run first. */
+function WaitingRuns({ runs }: { readonly runs: readonly Run[] }) {
+  const waiting = runs.filter(({ state }) => state === 'pending');
+  const oldest = waiting.at(-1);
+  if (oldest === undefined) return null;
+
+  const unfinished = runs.filter(({ finishedAt }) => finishedAt === null);
+  return (
+    <Section title="Waiting runs">
+      <p>
+        <b>
+          {unfinished.length >= MAX_UNFINISHED_RUNS && 'At least '}
+          {pluralize(waiting.length, 'run is', 'runs are')} waiting.
+        </b>{' '}
+        This is why <TaskLink id={oldest.id} /> waits:
+      </p>
+      <TaskExplanation id={oldest.id} />
+    </Section>
   );
 }
 

@@ -1,8 +1,11 @@
+import { getCondition } from '../../model/tasks/condition.js';
 import type { Explanation, TaskView } from '../../protocol/schemas/tasks.js';
 import { ErrorMessage, PageLink, Section, TaskLink } from '../components/common.js';
 import { type Column, Table } from '../components/table.js';
 import { omitState } from '../conditions.js';
 import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { toLocalTimes } from '../text.js';
 import { describeWait } from './tasks/facts.js';
 
 const POLL_MS = 5000;
@@ -12,7 +15,7 @@ const COLUMNS: Column<Explanation['nodes'][number]>[] = [
   {
     title: 'What is missing',
     cell: ({ fits, reasons }) =>
-      fits ? 'nothing' : reasons.map(({ detail }) => detail).join('; '),
+      fits ? 'nothing' : reasons.map(({ detail }) => toLocalTimes(detail)).join('; '),
   },
 ];
 
@@ -28,7 +31,7 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
       <p>
         <b>{describeWait(task)}.</b>
       </p>
-      <p>{omitState(summary)}</p>
+      <p>{toLocalTimes(omitState(summary))}</p>
       {waitsFor.length > 0 && (
         <p class="facts-line">
           Waits for
@@ -38,13 +41,18 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
         </p>
       )}
       {facts.map((fact) => (
-        <p key={fact}>{fact}</p>
+        <p key={fact}>{toLocalTimes(fact)}</p>
       ))}
       {unblock.map((advice) => (
         <p key={advice} class="help">
-          {advice}
+          {toLocalTimes(advice)}
         </p>
       ))}
+      {getCondition(task) === 'backlog' && (
+        <p>
+          <a href={linkTo(['queues', task.queue])}>Open its queue</a>
+        </p>
+      )}
       {hasObstacles && (
         <Table columns={COLUMNS} rows={nodes.slice(0, MAX_NODES)} keyOf={({ nodeId }) => nodeId} />
       )}

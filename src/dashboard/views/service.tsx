@@ -1,10 +1,11 @@
 /** The page of one service, with its rollout, instances and versions. */
+
 import { useState } from 'preact/hooks';
 import { listRouters } from '../../model/services/route.js';
 import { formatRelease } from '../../model/text/differences.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
-import { callApi } from '../api.js';
-import { Ago, ConfirmButton, ErrorMessage, Section, State } from '../components/common.js';
+import { ConfirmButton } from '../components/action-button.js';
+import { Ago, ErrorMessage, Section, State } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
 import { Form } from '../components/form.js';
 import { Changes } from '../components/services/changes.js';
@@ -20,6 +21,7 @@ import { can } from '../rights.js';
 import { linkTo } from '../router.js';
 import { count, formatDateTime } from '../text.js';
 import type { DetailProps } from '../view-props.js';
+import { createRequestId, write } from '../write.js';
 
 const POLL_MS = 2000;
 const MAX_INSTANCES = 50;
@@ -48,6 +50,7 @@ export function Service({ id, role, scope }: DetailProps) {
     );
 
   const canChange = can({ role, scope }, 'scaleService') && service.state !== 'removing';
+  const restart = () => write('restartService', { params, body: { requestId: createRequestId() } });
 
   return (
     <>
@@ -57,11 +60,7 @@ export function Service({ id, role, scope }: DetailProps) {
         {canChange && (
           <div class="buttons service-actions">
             {service.mode === 'replicated' && <Scale service={service} action={action} />}
-            <ConfirmButton
-              text="Restart"
-              disabled={action.busy}
-              act={() => action.run(() => callApi('restartService', { params, body: {} }))}
-            />
+            <ConfirmButton text="Restart" disabled={action.busy} act={() => action.run(restart)} />
           </div>
         )}
       </div>
@@ -93,7 +92,7 @@ function Scale({ service: { id, counts, definition }, action }: Props) {
   const replicas = typed === null || typed === '' ? counts.desired : Number(typed);
   const scale = (): void =>
     action.run(async () => {
-      await callApi('scaleService', { params: { id }, body: { replicas } });
+      await write('scaleService', { params: { id }, body: { replicas } });
       setTyped(null);
     });
   const disabled = action.busy || replicas === counts.desired;
@@ -122,38 +121,55 @@ function Scale({ service: { id, counts, definition }, action }: Props) {
   );
 }
 
-function Versions({
-  service: { id, versions, version: current, rollout },
-  action,
-  canChange,
-}: Props & { readonly canChange: boolean }) {
-  const newestFirst = versions.toReversed();
+/** The tag of a version that a user should not take for a safe one, or null. */
+function findWarningTag(
+  { version: current, rollout, failures }: ServiceView,
+  { number, hasServed }: ServiceView['versions'][number],
+): string | null {
+  if (number === rollout.failure?.version) return 'failed';
+  if (number === current || hasServed !== false) return null;
+  // The cluster keeps only the latest failures, so their absence proves nothing.
+  return failures.some(({ version }) => version === number) ? 'failed' : 'failed or abandoned';
+}
+
+function Versions({ service, action, canChange }: Props & { readonly canChange: boolean }) {
+  const { id, versions, version: current } = service;
+  const newestFirst = versions
+    .toReversed()
+    .map((version) => ({ ...version, warning: findWarningTag(service, version) }));
   const rollOut = (version: number) =>
-    callApi('rollbackService', { params: { id }, body: { version } });
+    write('rollbackService', { params: { id }, body: { version, requestId: createRequestId() } });
 
   return (
     <Section title="Versions">
       <ol class="service-versions">
-        {newestFirst.map(({ number, createdAt, changes, ...release }, index) => (
-          <li key={number}>
-            <div>
-              <b>Version {number}</b> {number === current && <span class="tag">current</span>}
-              {number === rollout.failure?.version && <span class="tag error">failed</span>}{' '}
-              <small>
-                <Ago at={createdAt} />
-              </small>
-              <code>{formatRelease(release)}</code>
-            </div>
-            {canChange && number !== current && (
-              <ConfirmButton
-                text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
-                disabled={action.busy}
-                act={() => action.run(() => rollOut(number))}
-              />
-            )}
-            <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
-          </li>
-        ))}
+        {newestFirst.map(
+          ({ number, createdAt, changes, healthy = 0, warning, ...release }, index) => (
+            <li key={number}>
+              <div>
+                <b>Version {number}</b> {number === current && <span class="tag">current</span>}
+                {healthy > 0 && <span class="tag">serving</span>}
+                {warning !== null && <span class="tag error">{warning}</span>}{' '}
+                <small>
+                  <Ago at={createdAt} />
+                </small>
+                <code>{formatRelease(release)}</code>
+              </div>
+              {canChange && number !== current && (
+                <ConfirmButton
+                  text={
+                    number < current && warning === null
+                      ? `Roll back to ${number}`
+                      : `Roll out ${number} again`
+                  }
+                  disabled={action.busy}
+                  act={() => action.run(() => rollOut(number))}
+                />
+              )}
+              <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
+            </li>
+          ),
+        )}
       </ol>
     </Section>
   );

@@ -8,27 +8,22 @@ import { useEffect, useRef } from 'preact/hooks';
 import { pluralize } from '../../model/text/counts.js';
 import { getGraphMaxAge } from '../../model/workflow.js';
 import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
-import { callApi } from '../api.js';
-import {
-  Ago,
-  ConfirmButton,
-  ErrorMessage,
-  Section,
-  State,
-  TaskLink,
-} from '../components/common.js';
+import { ActionButton, ConfirmButton } from '../components/action-button.js';
+import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
 import { Cause, Holdup } from '../components/workflows/causes.js';
 import { WorkflowGraphView } from '../components/workflows/graph.js';
 import { Progress } from '../components/workflows/progress.js';
 import { RollbackChoice } from '../components/workflows/rollback-choice.js';
-import { formatCounts, stageName } from '../components/workflows/stages.js';
+import { formatCounts, formatRunTime, stageName } from '../components/workflows/stages.js';
 import { Members } from '../components/workflows/tasks.js';
 import { Timeline } from '../components/workflows/timeline.js';
 import { NO_POLLING, useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, duration, formatDateTime } from '../text.js';
+import { count, formatDateTime } from '../text.js';
 import type { DetailProps } from '../view-props.js';
+import { write } from '../write.js';
+import { cancelTask } from './tasks/actions.js';
 
 const POLL_MS = 2000;
 const MAX_SHOWN_DEPENDENCIES = 10;
@@ -46,11 +41,11 @@ export function Workflow({ id, query, scope }: DetailProps) {
       </>
     );
 
-  const { state, canChange, cancelRequested, finishedAt, counts, size, notRetried } = workflow;
+  const { state, canChange, cancelRequested, finishedAt, counts } = workflow;
   const isFinished = finishedAt !== null;
   const hasTasksToRetry = isFinished && (state !== 'succeeded' || counts.failed > 0);
   // Only a second cancel, after the first has not ended the workflow, uses force.
-  const cancelBody = { reason: 'cancelled in the dashboard', force: cancelRequested };
+  const cancel = () => cancelTask(id, { force: cancelRequested });
 
   return (
     <>
@@ -61,36 +56,25 @@ export function Workflow({ id, query, scope }: DetailProps) {
           <ConfirmButton
             text={cancelRequested ? 'Cancel by force' : 'Cancel'}
             disabled={act.busy}
-            act={() => act.run(() => callApi('cancelTask', { params, body: cancelBody }))}
+            act={() => act.run(cancel)}
           />
         )}
         {canChange && hasTasksToRetry && (
-          <button
-            type="button"
+          <ActionButton
             class="first"
             title="Runs the failed and cancelled tasks again, and the tasks that depend on them"
             disabled={act.busy}
-            onClick={() => act.run(() => callApi('retryTask', { params }))}
+            act={() => act.run(() => write('retryTask', { params }))}
           >
             Retry
-          </button>
+          </ActionButton>
         )}
       </div>
       <ErrorMessage error={act.error} />
       <RollbackChoice
         error={act.error}
-        retry={() =>
-          act.run(() => callApi('retryTask', { params, query: { afterRollback: true } }))
-        }
+        retry={() => act.run(() => write('retryTask', { params, query: { afterRollback: true } }))}
       />
-      <div class="flow-summary">
-        <Progress counts={counts} />
-        <p>
-          {pluralize(size, 'task')}: {formatCounts(counts)}
-          {notRetried > 0 &&
-            `. The last retry left out ${count(notRetried)}: retry one of them to see why.`}
-        </p>
-      </div>
       <Stages workflow={workflow} opened={query['stage']} showsNodes={scope === undefined} />
       <Section title="Details">
         <Details workflow={workflow} />
@@ -133,8 +117,9 @@ function Stages({
   const { graph, error, isPolledRarely } = useGraph(workflow);
 
   const stages = graph?.stages ?? [];
-  const cause =
-    stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
+  // A workflow that was cancelled names no cause, although one of its tasks may have failed before.
+  const firstFailed = stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null;
+  const cause = workflow.state === 'succeeded' ? null : (workflow.causedBy ?? firstFailed);
   const openedStage = stages.find(
     (candidate) => candidate.id === opened && candidate.type !== 'task',
   );
@@ -146,6 +131,7 @@ function Stages({
 
   return (
     <>
+      <Summary workflow={workflow} stages={stages} />
       {cause !== null && <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} />}
       {finishedAt === null && <Holdup workflow={workflow} />}
       {array === null ? (
@@ -169,6 +155,26 @@ function Stages({
       )}
       <Timeline workflowId={id} stages={stages} />
     </>
+  );
+}
+
+function Summary({
+  workflow: { size, counts, array, notRetried },
+  stages,
+}: {
+  readonly workflow: WorkflowView;
+  readonly stages: readonly WorkflowStage[];
+}) {
+  const notRun = array === null ? stages.reduce((sum, stage) => sum + (stage.notRun ?? 0), 0) : 0;
+  return (
+    <div class="flow-summary">
+      <Progress counts={counts} />
+      <p>
+        {pluralize(size, 'task')}: {formatCounts(counts, { notRun })}
+        {notRetried > 0 &&
+          `. The last retry left out ${count(notRetried)}: retry one of them to see why.`}
+      </p>
+    </div>
   );
 }
 
@@ -221,9 +227,9 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
       facts={{
         'Part of': parent && <a href={linkTo(['workflows', parent])}>{parent}</a>,
         Submitted: `${formatDateTime(submittedAt)}${submittedBy && ` by ${submittedBy}`}`,
+        Retried: workflow.retriedAt !== undefined && formatDateTime(workflow.retriedAt),
         Ended:
-          finishedAt !== null &&
-          `${formatDateTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
+          finishedAt !== null && `${formatDateTime(finishedAt)}, after ${formatRunTime(workflow)}`,
         Reason: workflow.causedBy === null && workflow.error,
         Indexes: array && workflow.size > 0 && describeIndexes(array),
         'Depends on': links(dependsOn.map(({ id }) => id)),

@@ -7,10 +7,10 @@ import { Choice, Field, Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
 import { type Column, Table } from '../components/table.js';
 import { Progress } from '../components/workflows/progress.js';
-import { formatCounts, shortName } from '../components/workflows/stages.js';
+import { formatCounts, formatRunTime, shortName } from '../components/workflows/stages.js';
 import { useLoader } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
-import { clusterNow, count, duration } from '../text.js';
+import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 
 const PAGE_SIZE = 50;
@@ -94,6 +94,19 @@ function Filter(filter: { readonly [name: string]: string | undefined }) {
   );
 }
 
+/** Only the graph tells the tasks that have failed from those that could not run because of them. */
+function describeCounts({
+  id,
+  array,
+  causedBy,
+  counts: { failed, ...others },
+}: WorkflowView): string {
+  const hasOwnCause = causedBy === null || causedBy.startsWith(`${id}:`);
+  const haveAllRun = hasOwnCause && (array !== null || causedBy === null || failed === 1);
+  if (failed === 0 || haveAllRun) return formatCounts({ failed, ...others });
+  return [`${count(failed)} failed or not run`, formatCounts(others)].filter(Boolean).join(', ');
+}
+
 const COLUMNS: Column<WorkflowView>[] = [
   {
     title: 'Workflow',
@@ -118,17 +131,17 @@ const COLUMNS: Column<WorkflowView>[] = [
   {
     title: 'Progress',
     cellClass: 'full',
-    cell: ({ counts }) => (
+    cell: (workflow) => (
       <>
-        <Progress counts={counts} />
-        <small>{formatCounts(counts)}</small>
+        <Progress counts={workflow.counts} />
+        <small>{describeCounts(workflow)}</small>
       </>
     ),
   },
   {
     title: 'Took',
     class: 'number wide',
-    cell: ({ submittedAt, finishedAt }) => duration((finishedAt ?? clusterNow()) - submittedAt),
+    cell: formatRunTime,
   },
   { title: 'Submitted', class: 'number', cell: ({ submittedAt }) => <Ago at={submittedAt} /> },
 ];

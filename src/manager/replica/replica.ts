@@ -102,6 +102,7 @@ export class Replica {
   readonly monitor: Parts['monitor'];
   readonly role: Parts['role'];
   readonly leaderChanges: Parts['leaderChanges']['counts'];
+  readonly contact: Pick<Parts['leaderChanges'], 'leaderlessMs' | 'getSilentMs'>;
   readonly #options: ReplicaOptions;
   readonly #clock: Clock;
   readonly #parts: Parts;
@@ -158,6 +159,7 @@ export class Replica {
     this.monitor = parts.monitor;
     this.role = parts.role;
     this.leaderChanges = parts.leaderChanges.counts;
+    this.contact = parts.leaderChanges;
   }
 
   /** Loads the state and connects to the other managers. Rejects if the stored data is unusable. */

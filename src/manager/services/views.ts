@@ -95,6 +95,7 @@ function diffVersions(before: ServiceVersion, after: ServiceVersion) {
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
   const all = observeInOrder(replica, service.id);
+  const healthy = all.filter(({ state }) => state === 'healthy');
   const draining = findDraining(service, all, replica.clusterMs());
   const { tokenId } = getVersion(service);
   // The definition shows the addresses that a new instance would get.
@@ -126,6 +127,8 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       number: version.number,
       createdAt: toDate(replica, version.createdAt),
       runs: describeRun(version),
+      healthy: healthy.filter(({ instance }) => instance.version === version.number).length,
+      hasServed: service.servedVersions.includes(version.number),
       // The oldest version is compared with itself, and so has no changes.
       changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),

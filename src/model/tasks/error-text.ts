@@ -58,14 +58,14 @@ export function formatTitle({ name, message, status }: SerializedError): string 
 }
 
 /** The words that `formatErrorChain` writes between the fields of an error. */
-const ADDED_WORDS = `at status ${Object.values(PREFIXES).join('')}`;
+const ADDED_WORDS = `at status ${Object.values(PREFIXES).join('')}`.toLowerCase();
 
 /**
  * Returns the words of a search text that must appear in the record of a matching task. A user may
  * search for part of a printed stack, so the words that only printing adds are left out.
  */
 export const listStoredWords = (text: string): string[] =>
-  text.split(/[\s:()]+/).filter((word) => !ADDED_WORDS.includes(word));
+  text.split(/[\s:()]+/).filter((word) => !ADDED_WORDS.includes(word.toLowerCase()));
 
 /** Removes the stack lines from a message that quotes the stack of another error. */
 export const omitStacks = (message: string): string => message.replace(/\r?\n {4}at .*/g, '');

@@ -14,6 +14,11 @@ export const ClusterRefSchema = Type.Object({
 
 export const LeaderResponseSchema = Type.Object({
   leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
+  leaderlessMs: Type.Optional(
+    Type.Integer({
+      description: 'For how long this manager has known no leader. Missing if it knows a leader',
+    }),
+  ),
   term: Type.Integer(),
   cluster: ClusterRefSchema,
   originId: Type.Optional(
@@ -78,6 +83,12 @@ export const ClusterViewSchema = Type.Object({
       match: Nullable(Type.Integer()),
       /** Whether the leader has recently heard from the manager, or null if that is not known. */
       active: Nullable(Type.Boolean()),
+    }),
+  ),
+  silentManagers: Type.Optional(
+    Type.Array(Type.String(), {
+      description:
+        'The names of the voters that the responding manager does not hear from. Only set while it knows no leader',
     }),
   ),
   failureTolerance: Type.Optional(

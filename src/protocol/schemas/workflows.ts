@@ -114,6 +114,7 @@ export const WorkflowViewSchema = Type.Object({
   ),
   submittedBy: Type.String(),
   submittedAt: Type.Number(),
+  retriedAt: Type.Optional(Type.Number({ description: 'When the workflow was last retried' })),
   finishedAt: TimeOrNull,
 });
 /**
@@ -213,7 +214,13 @@ const WorkflowStageSchema = Type.Object({
   failedTask: Nullable(
     Type.String({
       description:
-        'The first task of the stage that has failed by itself, and not because of another task',
+        'The first task of the stage that has failed by itself, and not because of another task. A failure that `allowFailure` allows does not count',
+    }),
+  ),
+  notRun: Type.Optional(
+    Type.Integer({
+      description:
+        "How many of the stage's tasks count as failed only because of another task. An array counts as one task. Missing if there are none",
     }),
   ),
   readyAt: Nullable(

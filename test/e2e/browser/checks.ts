@@ -15,6 +15,17 @@ export const listParts: ListParts = () => [
         variables: ['VIEWS'],
       },
       {
+        name: 'truth',
+        what: 'The dashboard says what has happened after lost responses, double clicks and outages.',
+        guards: ['src/dashboard', 'test/e2e/browser'],
+        command: runTests([
+          'e2e/browser/actions.long',
+          'e2e/browser/causes.long',
+          'e2e/browser/outages.long',
+        ]),
+        tools: ['chromium'],
+      },
+      {
         name: 'faults',
         what: 'The dashboard copes with a leader that dies and with a large cluster.',
         guards: ['src/dashboard', 'test/e2e/browser'],

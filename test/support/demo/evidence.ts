@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createHttpTransport, type Transport } from '../../../src/client/index.js';
-import { RETRYABLE_CODES } from '../../../src/client/transport/retry.js';
 import type { ResponseOf } from '../../../src/protocol/http.js';
+import { RETRYABLE_CODES } from '../../../src/protocol/repeats.js';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import type { RequestResult } from '../../../src/protocol/transport.js';
 import { type Clock, sleep, systemClock } from '../../../src/shared/clock.js';

@@ -22,6 +22,7 @@ import { canSee, EVERYTHING, inScope } from '../../../model/access/scope.js';
 import type { FullTask } from '../../../model/task.js';
 import { listStoredWords } from '../../../model/tasks/error-text.js';
 import { matchesKind } from '../../../model/tasks/kind.js';
+import { foldCase } from '../../../model/text/fold-case.js';
 import { getOrCreate } from '../../../model/util/multimap.js';
 import { REFERENCE_MARK } from '../../codec/payload.js';
 import { type FinishedTasks, type RecordLookup, readPackIf } from '../../state/tasks/finished.js';
@@ -37,7 +38,7 @@ import {
   toShortHash,
   uniqueKeyHash,
 } from '../../state/tasks/pack-header.js';
-import { compactJson, type TaskQuery } from './list.js';
+import { compactJson, escapeForJson, type TaskQuery } from './list.js';
 
 type KindAndQueue = Pick<SlotGroup, 'kind' | 'queue'>;
 
@@ -56,7 +57,8 @@ export class FinishedSearch {
     this.#hashes = listHashes(filter);
     this.#shortHashes = [group, nodeId].filter((name) => name !== null).map(toShortHash);
     this.#fields = listStoredFields(filter).map((field) => toPattern([field]));
-    this.#text = text === null || LONE_SURROGATE.test(text) ? null : new TextSearch(text);
+    this.#text =
+      text === null || LONE_SURROGATE.test(text) ? null : new TextSearch(text, filter.ignoreCase);
   }
 
   /** Steps 1 and 2. Returns null if no slot of the pack can lead to a matching task. */
@@ -134,8 +136,11 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 class TextSearch {
   readonly #wholeText: RegExp;
   readonly #words: readonly RegExp[];
+  readonly #ignoreCase: boolean;
 
-  constructor(text: string) {
+  constructor(given: string, ignoreCase: boolean) {
+    const text = ignoreCase ? foldCase(given) : given;
+    this.#ignoreCase = ignoreCase;
     this.#wholeText = toPattern([text, compactJson(text)].flatMap(listStoredForms));
     // PERF: a long word is probably rare, so testing it first spares the other tests.
     this.#words = listStoredWords(text)
@@ -144,17 +149,24 @@ class TextSearch {
   }
 
   mayBeInLines(lines: string): boolean {
-    return hasAll(lines, this.#words) || refersToPayload(lines);
+    return hasAll(this.#fold(lines), this.#words) || refersToPayload(lines);
   }
 
   mayBeInLine(line: string): boolean {
     if (refersToPayload(line)) return true;
-    if (!hasAll(line, this.#words)) return false;
+    const folded = this.#fold(line);
+    if (!hasAll(folded, this.#words)) return false;
 
     // A command line and a stack trace are stored in pieces, so only their words can be tested.
     // Elsewhere the words are too little: the 17 of `"userId": 17` is also part of many times.
     const isHandler = line.endsWith('\t');
-    return !isHandler || this.#wholeText.test(line) || STRUCTURED_ERRORS.test(line);
+    return !isHandler || this.#wholeText.test(folded) || STRUCTURED_ERRORS.test(line);
+  }
+
+  #fold(lines: string): string {
+    if (!this.#ignoreCase) return lines;
+    const text = Buffer.from(lines, 'latin1').toString();
+    return Buffer.from(foldCase(text)).toString('latin1');
   }
 }
 
@@ -173,8 +185,14 @@ function refersToPayload(lines: string): boolean {
   return false;
 }
 
-/** An input is stored as it is, and every other text is stored inside a JSON string. */
-const listStoredForms = (text: string): string[] => [text, JSON.stringify(text).slice(1, -1)];
+/**
+ * An input is stored as it is, and every other text is stored inside a JSON string. So a string
+ * inside of a result, which is JSON itself, is escaped twice.
+ */
+function listStoredForms(text: string): string[] {
+  const escaped = escapeForJson(text);
+  return [text, escaped, escapeForJson(escaped)];
+}
 
 /** The pieces of JSON that the line of a matching task must contain (codec/task-record.ts). */
 function listStoredFields({ group, nodeId, serviceId, handler, key, label }: TaskQuery): string[] {

@@ -12,6 +12,7 @@ import { isAtMostOnce } from '../../../model/tasks/attempts.js';
 import { formatErrorChain } from '../../../model/tasks/error-text.js';
 import { type KindFilter, matchesKind } from '../../../model/tasks/kind.js';
 import type { Payload, StoredValue } from '../../../model/tasks/payload.js';
+import { foldCase } from '../../../model/text/fold-case.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { countLeading } from '../../../model/util/binary-search.js';
 import type { ClusterState } from '../../state/state.js';
@@ -29,6 +30,7 @@ export interface TaskQuery {
   readonly handler: string | null;
   readonly queue: string | null;
   readonly group: string | null;
+  readonly hasGroup: boolean | null;
   /** A unique key. */
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
@@ -39,6 +41,7 @@ export interface TaskQuery {
   readonly untilMs: ClusterTime;
   /** A substring of its id, key, labels, run or result. */
   readonly text: string | null;
+  readonly ignoreCase: boolean;
 }
 
 /** A query without conditions. It has no scope, so that nobody can forget to add one. */
@@ -50,6 +53,7 @@ export const ANY_TASK: Omit<TaskQuery, 'scope'> = {
   handler: null,
   queue: null,
   group: null,
+  hasGroup: null,
   key: null,
   label: null,
   atMostOnce: null,
@@ -57,6 +61,7 @@ export const ANY_TASK: Omit<TaskQuery, 'scope'> = {
   sinceMs: 0,
   untilMs: Number.POSITIVE_INFINITY,
   text: null,
+  ignoreCase: false,
 };
 
 export const getTaskTime = (task: Task): ClusterTime => task.status.finishedAt ?? task.submitted.at;
@@ -76,6 +81,7 @@ export function matches(filter: TaskQuery, task: Task, read: TextReader): boolea
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
   if (filter.queue !== null && queueOf(task) !== filter.queue) return false;
   if (filter.group !== null && task.own.group !== filter.group) return false;
+  if (filter.hasGroup !== null && (task.own.group !== '') !== filter.hasGroup) return false;
   if (key !== null && unique?.key !== key) return false;
   if (filter.undo !== null && getUndoState(task) !== filter.undo) return false;
   if (filter.atMostOnce !== null && isAtMostOnce(task) !== filter.atMostOnce) return false;
@@ -99,6 +105,9 @@ export function compactJson(text: string): string {
   return head + text.slice(head.length).replace(/("(?:[^"\\]|\\.)*"?)|\s+/g, '$1');
 }
 
+/** How a text looks inside a string of JSON: `C:\data` is stored as `C:\\data`. */
+export const escapeForJson = (text: string): string => JSON.stringify(text).slice(1, -1);
+
 /**
  * Does not search the environment, which may hold secrets that the caller may not read. If you add a
  * text that is not stored in one piece, also teach `TextSearch` about it (finished-search.ts).
@@ -106,15 +115,26 @@ export function compactJson(text: string): string {
 export function containsText(
   task: FullTask,
   text: string,
-  payloadContains: (payload: Payload) => boolean,
+  payloadContains: (payload: Payload, text: string) => boolean,
+  ignoreCase = false,
 ): boolean {
   const { attempts, result, revocation } = task.status;
   const { id, run, input } = task;
   const { unique, labels } = task.own;
 
-  const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
+  const fold = ignoreCase ? foldCase : (part: string) => part;
+  const wanted = fold(text);
+  const has = (part: string | null | undefined): boolean =>
+    part != null && fold(part).includes(wanted);
+
+  // A value is JSON, and the text may be a part of that JSON or of one of its strings.
+  const escaped = escapeForJson(wanted);
+  const forms = escaped === wanted ? [wanted] : [wanted, escaped];
   const isInValue = (value: StoredValue | undefined): boolean =>
-    typeof value === 'object' ? payloadContains(value) : has(value);
+    value !== undefined &&
+    forms.some((form) =>
+      typeof value === 'object' ? payloadContains(value, form) : fold(value).includes(form),
+    );
 
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
   if (run.type === 'handler' && (has(run.name) || isInValue(input))) return true;

@@ -106,6 +106,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
     ...(scheduleId !== '' && { scheduleId }),
     submittedBy,
     submittedAt: toDate(state, task.submitted.at) as number,
+    ...(task.status.retriedAt > 0 && { retriedAt: toDate(state, task.status.retriedAt) as number }),
     finishedAt: toDate(state, task.status.finishedAt),
   };
 }

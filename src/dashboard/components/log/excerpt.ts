@@ -87,6 +87,8 @@ class ExcerptBuilder {
   #matches = 0;
   #isCut = false;
   #missing: string | null = null;
+  /** Why the output of an earlier attempt is missing. No later page will say so again. */
+  #missingEarlier: string | null = null;
 
   constructor(filter: LogFilter) {
     this.#filter = filter;
@@ -104,7 +106,10 @@ class ExcerptBuilder {
   add(annotated: AnnotatedPage): void {
     const added = this.#selectMatches(this.#reader.push(annotated));
     this.#matches += countOutputLines(added);
-    this.#missing = annotated.page.missing;
+
+    const { missing, epoch, next } = annotated.page;
+    this.#missing = missing;
+    if (missing !== null && next?.epoch !== epoch) this.#missingEarlier = missing;
 
     const { around } = this.#filter;
     let candidates = [...this.#finishedLines, ...added];
@@ -124,7 +129,7 @@ class ExcerptBuilder {
       matches: this.#matches + unfinished.length,
       isCut: this.#isCut,
       isReading: this.phase === 'reading',
-      missing: this.#missing,
+      missing: this.#missing ?? this.#missingEarlier,
     };
   }
 

@@ -1,6 +1,7 @@
 import type { GroupView, QueueView } from '../../../protocol/schemas/queues.js';
-import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
+import { write } from '../../write.js';
+import { ActionButton } from '../action-button.js';
 import { ErrorMessage } from '../common.js';
 
 interface Props {
@@ -19,17 +20,14 @@ export function QueueActions({ queue, onChange, onEdit }: Props & { readonly que
   return (
     <div class="queue-actions">
       {bottleneck?.code !== 'clusterPaused' && (
-        // The button stays enabled during the request, because a disabled button would lose the
-        // focus. Repeating the request does no harm.
-        <button
-          type="button"
+        <ActionButton
           aria-label={`${verb} ${name}`}
-          onClick={() =>
-            action.run(() => callApi(isHeld ? 'resume' : 'pause', { body: { queue: name } }))
+          act={() =>
+            action.run(() => write(isHeld ? 'resume' : 'pause', { body: { queue: name } }))
           }
         >
           {verb}
-        </button>
+        </ActionButton>
       )}
       <button type="button" aria-label={`Limits of ${name}`} onClick={onEdit}>
         Limits
@@ -53,13 +51,12 @@ export function GroupActions({
 
   return (
     <div class="queue-actions">
-      <button
-        type="button"
+      <ActionButton
         aria-label={`${verb} group ${group}`}
-        onClick={() => action.run(() => callApi(isPaused ? 'resumeGroup' : 'pauseGroup', input))}
+        act={() => action.run(() => write(isPaused ? 'resumeGroup' : 'pauseGroup', input))}
       >
         {verb}
-      </button>
+      </ActionButton>
       <button type="button" aria-label={`Limits of group ${group}`} onClick={onEdit}>
         Limits
       </button>

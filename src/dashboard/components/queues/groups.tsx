@@ -117,7 +117,11 @@ export function Groups({
 
 function listColumns(queue: string): Column<GroupView>[] {
   const linkToTasks = ({ name }: GroupView, filter: Query): string =>
-    linkTo(['tasks'], { queue, group: name, ...filter });
+    linkTo(['tasks'], {
+      queue,
+      ...(name === '' ? { hasGroup: 'no' } : { group: name }),
+      ...filter,
+    });
   const countColumn = (state: 'running' | 'backlog' | 'retrying'): Column<GroupView> => ({
     title: capitalize(state),
     class: 'number',

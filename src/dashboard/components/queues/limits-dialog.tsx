@@ -2,10 +2,10 @@ import { useRef, useState } from 'preact/hooks';
 import { getOwnLimits, type StartLimits } from '../../../model/queue.js';
 import { formatExactDuration } from '../../../model/text/durations.js';
 import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
-import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
+import { write } from '../../write.js';
 import { ErrorMessage } from '../common.js';
-import { Dialog, Field, Form, toNumberOrText } from '../form.js';
+import { Dialog, Field, Form, toDuration, toNumberOrText } from '../form.js';
 
 /** The text of each input, by the path of its setting. Empty means the default. */
 type Fields = { readonly [path: string]: string };
@@ -64,11 +64,12 @@ export function LimitsDialog({
     return { groupLimits: { [group]: limits } };
   };
 
-  const submit = (): void => {
-    const body = toChanges();
-    if (Object.keys(body).length === 0) dialog.current?.close();
-    else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
-  };
+  const submit = (): void =>
+    save.run(async () => {
+      const body = toChanges();
+      if (Object.keys(body).length === 0) return;
+      await write('updateQueue', { params: { id: queue.name }, body });
+    });
 
   return (
     <Dialog element={dialog} title={`Limits of ${title}`} onClose={onClose}>
@@ -131,11 +132,14 @@ const parseField = (fields: Fields, path: string) =>
 
 function parseLimits(fields: Fields, prefix: string) {
   const max = parseField(fields, `${prefix}max`);
-  const per = parseField(fields, `${prefix}per`) ?? '1s';
+  const per = fields[`${prefix}per`]?.trim() || '1s';
   const burst = parseField(fields, `${prefix}burst`) ?? undefined;
   return {
     concurrency: parseField(fields, `${prefix}concurrency`),
-    rateLimit: max === null ? null : { max, per, burst },
+    rateLimit:
+      max === null
+        ? null
+        : { max, per: toDuration(`${prefix}rateLimit.per`.split('.'), per), burst },
   };
 }
 

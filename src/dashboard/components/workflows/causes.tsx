@@ -1,9 +1,8 @@
-import type { Explanation } from '../../../protocol/schemas/tasks.js';
 import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
-import { omitState } from '../../conditions.js';
 import { NO_POLLING, useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { ErrorView } from '../error-view.js';
+import { Explained, TaskExplanation } from '../explanation.js';
 import { shortName } from './stages.js';
 
 const POLL_MS = 3000;
@@ -61,19 +60,3 @@ export function Holdup({ workflow }: Props) {
     </section>
   );
 }
-
-function TaskExplanation({ id }: { readonly id: string }) {
-  const { response } = useQuery('explainTask', { params: { id } }, POLL_MS);
-  return response && <Explained {...response} />;
-}
-
-const Explained = ({ summary, unblock }: Explanation) => (
-  <>
-    <p>{omitState(summary)}</p>
-    {unblock.map((advice) => (
-      <p key={advice} class="quiet">
-        {advice}
-      </p>
-    ))}
-  </>
-);

@@ -6,7 +6,7 @@ import { Graph, layout, type Point } from '@dagrejs/dagre';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { formatCounts, stageLink, stageName, stageState } from './stages.js';
+import { formatStageCounts, stageLink, stageName, stageState } from './stages.js';
 
 /** Sizes are in pixels. The width of a character is that of the monospaced names. */
 const CHAR_WIDTH = 7.6;
@@ -163,7 +163,7 @@ function Stage({
   stage,
   box: { x, y, width, height },
 }: Props & { readonly stage: WorkflowStage; readonly box: Box }) {
-  const { type, counts } = stage;
+  const { type } = stage;
   const name = stageName(workflowId, stage);
   const { tone, word } = stageState(stage);
   const isCollapsed = type !== 'task';
@@ -176,7 +176,7 @@ function Stage({
   const label = [
     `${name}: ${word}`,
     detail,
-    isCollapsed && formatCounts(counts),
+    isCollapsed && formatStageCounts(stage),
     after.length > 0 && `after ${after.join(' and ')}`,
   ].filter(Boolean);
 
@@ -199,7 +199,7 @@ function Stage({
         </text>
         {isCollapsed && (
           <text class="detail" x={PADDING} y="58">
-            {formatCounts(counts, MAX_COUNTS_IN_BOX)}
+            {formatStageCounts(stage, MAX_COUNTS_IN_BOX)}
           </text>
         )}
       </g>

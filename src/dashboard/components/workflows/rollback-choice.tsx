@@ -1,5 +1,5 @@
 import { AFTER_ROLLBACK_FLAG } from '../../../model/workflow.js';
-import { ConfirmButton } from '../common.js';
+import { ConfirmButton } from '../action-button.js';
 
 /** Offers to repeat a retry that the manager has refused because the workflow was rolled back. */
 export function RollbackChoice({

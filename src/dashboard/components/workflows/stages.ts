@@ -4,9 +4,9 @@
  */
 import { getCondition } from '../../../model/tasks/condition.js';
 import type { MemberState } from '../../../model/workflow.js';
-import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
+import type { WorkflowStage, WorkflowView } from '../../../protocol/schemas/workflows.js';
 import { linkTo } from '../../router.js';
-import { count } from '../../text.js';
+import { clusterNow, count, duration } from '../../text.js';
 
 export type Counts = { readonly [State in MemberState]?: number };
 
@@ -25,12 +25,35 @@ const ORDER: readonly MemberState[] = [
 export const listCounts = (counts: Counts): [MemberState, number][] =>
   ORDER.flatMap((state) => (counts[state] ? [[state, counts[state]]] : []));
 
-/** For example `2 failed, 498 succeeded`. */
-export const formatCounts = (counts: Counts, max = ORDER.length): string =>
-  listCounts(counts)
+/** For example `2 failed, 3 not run, 495 succeeded`. The API counts `notRun` among the failed. */
+export function formatCounts(
+  counts: Counts,
+  { notRun = 0, max = Number.POSITIVE_INFINITY } = {},
+): string {
+  const { failed = 0, ...others } = counts;
+  // The graph, which has `notRun`, can be a little older than the counts.
+  const skipped = Math.min(notRun, failed);
+  const parts: [string, number][] = [
+    ['failed', failed - skipped],
+    ['not run', skipped],
+    ...listCounts(others),
+  ];
+  return parts
+    .filter(([, tasks]) => tasks > 0)
     .slice(0, max)
     .map(([state, tasks]) => `${count(tasks)} ${state}`)
     .join(', ');
+}
+
+/** The counts of an array are those of its elements, to which `notRun` does not apply. */
+export const formatStageCounts = (
+  { type, counts, notRun = 0 }: WorkflowStage,
+  max = Number.POSITIVE_INFINITY,
+): string => formatCounts(counts, { notRun: type === 'array' ? 0 : notRun, max });
+
+/** How long the workflow has run since its submit or its last retry. */
+export const formatRunTime = ({ submittedAt, retriedAt, finishedAt }: WorkflowView): string =>
+  duration((finishedAt ?? clusterNow()) - (retriedAt ?? submittedAt));
 
 /** The id of a task without the workflow's prefix, such as `zip` for `album:zip`. */
 export const shortName = (workflowId: string, id: string): string =>

@@ -1,5 +1,6 @@
 import type { ErrorGroup, FailureCount } from '../../../model/tasks/error-groups.js';
 import { pluralize } from '../../../model/text/counts.js';
+import { ActionButton } from '../../components/action-button.js';
 import { Ago, State } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';
@@ -56,13 +57,13 @@ export function Group({
           <a href={linkTo(['tasks'], { ...listed, fingerprint })}>All tasks</a>
         )}
         {retry !== null && (
-          <button type="button" onClick={retry}>
+          <ActionButton act={retry}>
             Retry
             <span class="hidden">
               {' '}
               {pluralize(group.count, 'task')} of {what}
             </span>
-          </button>
+          </ActionButton>
         )}
       </div>
     </article>

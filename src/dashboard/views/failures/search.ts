@@ -25,9 +25,12 @@ export interface FoundGroups {
   readonly isComplete: boolean;
   readonly requests: number;
   readonly axis: Axis;
+  /** When the search began. */
+  readonly at: number;
 }
 
 async function search(filter: Filter, rounds: number, signal: AbortSignal): Promise<FoundGroups> {
+  const at = clusterNow();
   const totals = new ErrorGroupTotals(Number.POSITIVE_INFINITY);
   const query = toApiQuery(filter) as QueryOf<'listFailures'>;
 
@@ -37,7 +40,7 @@ async function search(filter: Filter, rounds: number, signal: AbortSignal): Prom
 
     const isEnough = totals.count >= rounds * MAX_FAILURES || requests >= rounds * MAX_REQUESTS;
     if (cursor === null || isEnough || signal.aborted)
-      return { ...summarize(totals, query, cursor === null), requests };
+      return { ...summarize(totals, query, cursor === null), requests, at };
     query.cursor = cursor;
   }
 }
@@ -90,7 +93,7 @@ export function useErrorGroups(filter: Filter) {
     found,
     error,
     isSearching,
-    reload: (): void => setDepth({ ...depth }),
+    refresh: (): void => setDepth({ ...depth }),
     searchFurther: (): void => setDepth({ rounds: depth.rounds * 4 }),
   };
 }

@@ -1,9 +1,10 @@
 import { useState } from 'preact/hooks';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import { callApi } from '../../api.js';
-import { ConfirmButton, ErrorMessage } from '../../components/common.js';
+import { ActionButton, ConfirmButton } from '../../components/action-button.js';
+import { ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { linkTo, navigate } from '../../router.js';
+import { acceptRejectedRepeat, write } from '../../write.js';
 
 const DEADLINES = {
   '': 'Let tasks finish',
@@ -13,7 +14,7 @@ const DEADLINES = {
   '0s': 'Stop tasks now',
 };
 
-/** The controls that drain a node, end its drain, or remove a lost node. */
+/** The controls that drain a node, give its drain a deadline or end it, or remove a lost node. */
 export function NodeActions({
   node,
   done,
@@ -25,48 +26,50 @@ export function NodeActions({
   const { busy, error, run } = useAction(done);
 
   const params = { id: node.id };
-  const drain = () => run(() => callApi('drainNode', { params, query: { deadline } }));
-  const undrain = () => run(() => callApi('undrainNode', { params }));
-  const remove = () => callApi('removeNode', { params }).then(() => navigate(linkTo(['nodes'])));
-
-  const renderButton = () => {
-    if (node.state === 'lost')
-      return <ConfirmButton text="Remove" disabled={busy} act={() => run(remove)} />;
-    if (node.state === 'draining')
-      return (
-        <button type="button" onClick={undrain}>
-          Undrain
-        </button>
-      );
-
-    const stopsTasksNow = deadline === '0s';
-    if (stopsTasksNow) return <ConfirmButton text="Drain" disabled={busy} act={drain} />;
-    return (
-      <button type="button" onClick={drain}>
-        Drain
-      </button>
-    );
+  const drain = () => run(() => write('drainNode', { params, query: { deadline } }));
+  const undrain = () => run(() => write('undrainNode', { params }));
+  const remove = async () => {
+    await write('removeNode', { params }).catch(acceptRejectedRepeat('nodeNotFound'));
+    navigate(linkTo(['nodes']));
   };
 
-  // The worker is shutting down, which drains the node and then removes it.
-  if (node.stopping && node.state !== 'lost') return null;
+  const isDraining = node.state === 'draining';
+  const renderDrainButton = () => {
+    const text = isDraining ? 'Set deadline' : 'Drain';
+    const stopsTasksNow = deadline === '0s';
+    if (stopsTasksNow) return <ConfirmButton text={text} disabled={busy} act={drain} />;
+    if (isDraining && deadline === '') return null;
+    return <ActionButton act={drain}>{text}</ActionButton>;
+  };
 
+  if (node.state === 'lost')
+    return (
+      <div class="node-actions">
+        <ConfirmButton text="Remove" disabled={busy} act={() => run(remove)} />
+        <ErrorMessage error={error} />
+      </div>
+    );
+
+  // The worker is shutting down, which drains the node and then removes it.
+  if (node.stopping) return null;
+
+  const hasDeadline = isDraining && node.drainDeadline > 0;
+  const choices = hasDeadline ? { ...DEADLINES, '': 'Keep the deadline' } : DEADLINES;
   return (
     <div class="node-actions">
-      {node.state === 'ready' && (
-        <select
-          aria-label="Running tasks in a drain"
-          value={deadline}
-          onChange={({ currentTarget }) => setDeadline(currentTarget.value)}
-        >
-          {Object.entries(DEADLINES).map(([value, text]) => (
-            <option key={value} value={value}>
-              {text}
-            </option>
-          ))}
-        </select>
-      )}
-      {renderButton()}
+      <select
+        aria-label="Running tasks in a drain"
+        value={deadline}
+        onChange={({ currentTarget }) => setDeadline(currentTarget.value)}
+      >
+        {Object.entries(choices).map(([value, text]) => (
+          <option key={value} value={value}>
+            {text}
+          </option>
+        ))}
+      </select>
+      {renderDrainButton()}
+      {isDraining && <ActionButton act={undrain}>Undrain</ActionButton>}
       <ErrorMessage error={error} />
     </div>
   );

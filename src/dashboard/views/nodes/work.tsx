@@ -17,13 +17,14 @@ const useTasks = (nodeId: string, state: 'running' | 'assigned') =>
   useQuery('listTasks', { query: { kind: 'all', nodeId, state, limit: MAX_TASKS } }, POLL_MS);
 
 /** The tasks and the instances of services that the node has now. */
-export function RunningWork({ node: { id, tasks: total } }: { readonly node: NodeView }) {
+export function RunningWork({ node: { id, state, tasks: total } }: { readonly node: NodeView }) {
   const running = useTasks(id, 'running');
   const assigned = useTasks(id, 'assigned');
   const usage = useUsage({ nodeId: id, limit: 1000 });
   const cpuAndMemory = usageColumns(usage?.tasks).map((column) => ({ ...column, class: 'wide' }));
   const withUsageAndDuration = (columns: Column<TaskView>[]): Column<TaskView>[] => [
     ...columns,
+    state === 'lost' ? UNKNOWN_STATE_COLUMN : STATE_COLUMN,
     ...cpuAndMemory,
     DURATION_COLUMN,
   ];
@@ -73,16 +74,21 @@ const listColumns = (title: string, ownerTitle: string): Column<TaskView>[] => [
       <PageLink page={serviceId == null ? 'queues' : 'services'} id={serviceId ?? queue} />
     ),
   },
-  {
-    title: 'State',
-    cell: ({ state, stuckAt, progress }) => (
-      <>
-        <State of={stuckAt > 0 ? 'stuck' : state} />{' '}
-        {progress?.fraction != null && <small>{Math.round(100 * progress.fraction)}%</small>}
-      </>
-    ),
-  },
 ];
+const STATE_COLUMN: Column<TaskView> = {
+  title: 'State',
+  cell: ({ state, stuckAt, progress }) => (
+    <>
+      <State of={stuckAt > 0 ? 'stuck' : state} />{' '}
+      {progress?.fraction != null && <small>{Math.round(100 * progress.fraction)}%</small>}
+    </>
+  ),
+};
+/** Nobody knows what still runs on a lost node, whatever its worker has last reported. */
+const UNKNOWN_STATE_COLUMN: Column<TaskView> = {
+  title: 'State',
+  cell: () => <State of="lost">unknown: the node is lost</State>,
+};
 const DURATION_COLUMN: Column<TaskView> = {
   title: 'For',
   class: 'number',

@@ -1,40 +1,53 @@
 import { useState } from 'preact/hooks';
-import { callApi } from '../../api.js';
+import { RUN_ID_LENGTH } from '../../../model/schedule.js';
+import type { ApiError } from '../../api.js';
+import { ActionButton } from '../../components/action-button.js';
 import { ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { linkTo } from '../../router.js';
+import { createRequestId, write } from '../../write.js';
 import type { Props } from './facts.js';
+
+const createRunId = (): string => createRequestId(RUN_ID_LENGTH);
 
 export function ScheduleActions({ schedule, done }: Props & { readonly done: () => void }) {
   const { id, paused, next } = schedule;
   const [startedId, setStartedId] = useState<string | null>(null);
-  const { busy, error, run } = useAction(done);
+  // After an unknown outcome, the next click sends the same id, and so cannot start a second run.
+  const [runId, setRunId] = useState(createRunId);
+  const { error, run } = useAction(done);
   if (!schedule.canChange) return null;
 
   const params = { id };
-  // Ignore clicks while busy. Setting `disabled` instead would take the focus from the button.
   const act = (work: () => Promise<unknown>) => () => {
-    if (busy) return;
     setStartedId(null);
     run(work);
   };
-  const runNow = async () =>
-    setStartedId((await callApi('triggerSchedule', { params, body: {} })).id);
+  const runNow = async () => {
+    const started = await write('triggerSchedule', { params, body: { runId } }).catch(
+      (error: ApiError) => {
+        // The run of an earlier try has ended without success, so its id cannot be used again.
+        if (error.code === 'taskFinished') setRunId(createRunId());
+        throw error;
+      },
+    );
+    setStartedId(started.id);
+    setRunId(createRunId());
+  };
   const toggle = paused ? 'Resume' : 'Pause';
 
   return (
     <div class="schedule-actions">
-      <button type="button" aria-label={`Run now: ${id}`} onClick={act(runNow)}>
+      <ActionButton aria-label={`Run now: ${id}`} act={act(runNow)}>
         Run now
-      </button>
+      </ActionButton>
       {(paused || next.length > 0) && (
-        <button
-          type="button"
+        <ActionButton
           aria-label={`${toggle}: ${id}`}
-          onClick={act(() => callApi(paused ? 'resumeSchedule' : 'pauseSchedule', { params }))}
+          act={act(() => write(paused ? 'resumeSchedule' : 'pauseSchedule', { params }))}
         >
           {toggle}
-        </button>
+        </ActionButton>
       )}
       <p role="status">
         {startedId !== null && <a href={linkTo(['tasks', startedId])}>Show the new run</a>}

@@ -9,6 +9,7 @@ import { usePolling } from '../../hooks.js';
 import { errorOf } from '../tasks/facts.js';
 
 export const MAX_RUNS = 10;
+export const MAX_UNFINISHED_RUNS = 50;
 const POLL_MS = 10_000;
 
 /** A task or a workflow that a schedule has submitted. */
@@ -35,8 +36,12 @@ const toRun = (task: TaskView): Run => ({
   errors: task.result?.errors ?? [],
 });
 
-/** Asks for one finished state at a time, so that the manager need not search the backlog. */
-const listTasks = (schedule: ScheduleView, state: FinishedState, limit: number): Promise<Run[]> =>
+/** Asks for one state at a time, so that a backlog cannot keep the search from finished runs. */
+const listTasks = (
+  schedule: ScheduleView,
+  state: FinishedState | 'unfinished',
+  limit: number,
+): Promise<Run[]> =>
   collect(limit, async (page) => {
     const query = { ...page, label: labelOf(schedule), state };
     const { tasks, cursor } = await callApi('listTasks', { query });
@@ -44,7 +49,7 @@ const listTasks = (schedule: ScheduleView, state: FinishedState, limit: number):
   }).then(([runs]) => runs);
 
 const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
-  collect(MAX_RUNS, async (page) => {
+  collect(MAX_UNFINISHED_RUNS, async (page) => {
     const query = { ...page, label: labelOf(schedule) };
     const { workflows, cursor } = await callApi('listWorkflows', { query });
     const runs = keepRuns(schedule, workflows);
@@ -64,7 +69,7 @@ async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promis
   if (runsWorkflows(schedule)) return listWorkflows(schedule);
   if (which === 'failed') return listTasks(schedule, 'failed', 1);
 
-  // The last run is fetched by id, because it may be unfinished. It may also have been deleted.
+  // The last run is fetched by id, because the search may end before it. It may have been deleted.
   const lastRun =
     id === null
       ? []
@@ -73,9 +78,10 @@ async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promis
           () => [],
         );
   const states = ['succeeded', 'failed', 'cancelled'] as const;
+  const unfinishedRuns = listTasks(schedule, 'unfinished', MAX_UNFINISHED_RUNS);
   const finishedRuns = states.map((state) => listTasks(schedule, state, MAX_RUNS));
 
-  const lists = await Promise.all([lastRun, ...finishedRuns]);
+  const lists = await Promise.all([lastRun, unfinishedRuns, ...finishedRuns]);
   return uniqueById(lists.flat()).sort((a, b) => b.submittedAt - a.submittedAt);
 }
 

@@ -9,9 +9,10 @@ import { isCondition, matchesCondition } from '../../../model/tasks/condition.js
 import { isJob } from '../../../model/tasks/kind.js';
 import type { BodyOf } from '../../../protocol/http.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi, type Tries } from '../../api.js';
+import { callApi } from '../../api.js';
 import { type Caller, toRights } from '../../rights.js';
 import { clusterNow } from '../../text.js';
+import { isRejectedRepeat, write } from '../../write.js';
 import { isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
 
@@ -31,7 +32,7 @@ export interface TaskAction {
    * Calls the API route that changes many tasks. Only `RUN_NOW` has no such route, because the
    * order in which its tasks are changed does not matter.
    */
-  readonly callBulk: ((request: BulkRequest, tries: Tries) => Promise<BulkProgress>) | null;
+  readonly callBulk: ((request: BulkRequest, signal: AbortSignal) => Promise<BulkProgress>) | null;
 }
 
 /** Whether a deadline has passed that would still apply to the task after a retry. */
@@ -54,7 +55,7 @@ export const RETRY: TaskAction = {
     task.serviceId === undefined &&
     task.undo !== 'done' &&
     !isOverdue(task),
-  callBulk: (body, tries) => callApi('retryTasks', { body }, tries),
+  callBulk: (body, signal) => write('retryTasks', { body }, signal),
 };
 
 /**
@@ -65,7 +66,7 @@ export const RETRY_GROUP: TaskAction = {
   ...RETRY,
   effect:
     'The tasks will run again, with a full set of attempts. Tasks that ended because of them will run again too.',
-  callBulk: (body, tries) => callApi('retryTasks', { body: { ...body, dependents: true } }, tries),
+  callBulk: (body, signal) => write('retryTasks', { body: { ...body, dependents: true } }, signal),
 };
 
 export const RUN_NOW: TaskAction = {
@@ -81,13 +82,29 @@ export const RUN_NOW: TaskAction = {
   callBulk: null,
 };
 
-export const runNow = (id: string, tries?: Tries): Promise<TaskView> =>
-  callApi('updateTask', { params: { id }, body: { runAt: 'now' } }, tries);
+export async function runNow(id: string, signal?: AbortSignal): Promise<TaskView> {
+  const params = { id };
+  return write('updateTask', { params, body: { runAt: 'now' } }, signal).catch((error: unknown) => {
+    if (isRejectedRepeat(error, 'taskNotPending')) return callApi('getTask', { params });
+    throw error;
+  });
+}
 
 const reason = 'cancelled in the dashboard';
 
-export const cancelTask = (id: string, { force }: { readonly force: boolean }): Promise<TaskView> =>
-  callApi('cancelTask', { params: { id }, body: { reason, force } });
+export async function cancelTask(
+  id: string,
+  { force }: { readonly force: boolean },
+): Promise<void> {
+  const params = { id };
+  await write('cancelTask', { params, body: { reason, force } }).catch(async (error: unknown) => {
+    if (!isRejectedRepeat(error, 'taskFinished')) throw error;
+
+    // The task may also have ended by itself.
+    const task = await callApi('getTask', { params }).catch(() => null);
+    if (task?.state !== 'cancelled') throw error;
+  });
+}
 
 export const CANCEL: TaskAction = {
   name: 'Cancel',
@@ -95,7 +112,7 @@ export const CANCEL: TaskAction = {
   effect: 'Pending tasks end at once. Running tasks are stopped by their workers.',
   lists: [{ state: 'pending' }, { state: 'assigned' }, { state: 'running' }],
   appliesTo: (task) => task.finishedAt === null && !task.cancelRequested,
-  callBulk: (body, tries) => callApi('cancelTasks', { body: { ...body, reason } }, tries),
+  callBulk: (body, signal) => write('cancelTasks', { body: { ...body, reason } }, signal),
 };
 
 /** Why the manager would not let the token change the task, or null. */

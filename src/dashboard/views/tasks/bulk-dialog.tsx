@@ -1,8 +1,11 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { summarizeError } from '../../../model/tasks/error-text.js';
 import { pluralize } from '../../../model/text/counts.js';
+import { ActionButton } from '../../components/action-button.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { Dialog } from '../../components/form.js';
 import { count } from '../../text.js';
+import { UnknownOutcome } from '../../write.js';
 import { CANCEL, RUN_NOW, type TaskAction } from './actions.js';
 import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.js';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';
@@ -17,10 +20,12 @@ type Phase =
       readonly progress: Progress;
       readonly isStopped?: boolean;
       /** The error that ended the whole action. */
-      readonly fatal?: string;
+      readonly fatal?: Error;
     };
 
 interface BulkProps extends BulkOptions {
+  /** An error of the filter's error group, which says more than the group's fingerprint. */
+  readonly sampleError: string | null;
   readonly onClose: (hasRun: boolean) => void;
 }
 
@@ -36,7 +41,7 @@ const countChanges = ({ total, leftOut }: Plan): number => total - leftOut.rejec
 
 /** Finds the tasks, asks for confirmation, shows the progress, and reports what has happened. */
 export function BulkDialog(props: BulkProps) {
-  const { action, rows, filter, onClose } = props;
+  const { action, rows, filter, sampleError, onClose } = props;
   const [phase, setPhase] = useState<Phase>({ name: 'search', found: 0, error: null });
   const [controller] = useState(() => new AbortController());
   const dialog = useRef<HTMLDialogElement>(null);
@@ -66,14 +71,14 @@ export function BulkDialog(props: BulkProps) {
     addEventListener('beforeunload', warn);
     const end = await plan.run(onProgress).then(
       (isComplete) => ({ isStopped: !isComplete }),
-      ({ message }: Error) => ({ isStopped: true, fatal: message }),
+      (fatal: Error) => ({ isStopped: true, fatal }),
     );
     removeEventListener('beforeunload', warn);
 
     const hasLeftPage = dialog.current === null;
     if (hasLeftPage)
       alert(
-        `You have left the page, so the action has stopped: ${count(progress.changed)} of ${pluralize(plan.total, 'task')} ${action.done}.`,
+        `You have left the page, so the action has stopped: ${'fatal' in end ? 'at least ' : ''}${count(progress.changed)} of ${pluralize(plan.total, 'task')} ${action.done}.`,
       );
     setPhase({ name: 'report', plan, progress, ...end });
   };
@@ -95,23 +100,26 @@ export function BulkDialog(props: BulkProps) {
     >
       {phase.name === 'search' && <Search {...phase} />}
       {phase.name === 'confirm' && (
-        <Confirmation action={action} plan={phase.plan} filter={rows === null ? filter : null} />
+        <Confirmation
+          action={action}
+          plan={phase.plan}
+          selection={rows === null ? describeFilter(filter, sampleError) : null}
+        />
       )}
       {hasStarted && <Report action={action} {...phase} />}
       <div class="buttons">
         {phase.name === 'confirm' && total !== 0 && (
-          <button
+          <ActionButton
             key="run"
-            type="button"
             class={action === CANCEL ? 'sure' : 'first'}
-            onClick={() => void run(phase.plan)}
+            act={() => void run(phase.plan)}
           >
             {title}
-          </button>
+          </ActionButton>
         )}
-        <button key="exit" ref={exitButton} type="button" autofocus onClick={leave}>
+        <ActionButton key="exit" ref={exitButton} autofocus act={leave}>
           {EXIT_LABELS[phase.name]}
-        </button>
+        </ActionButton>
       </div>
     </Dialog>
   );
@@ -132,10 +140,13 @@ function describeKinds(found: Plan['found']): string {
   return Object.entries(found).map(describe).join(', ');
 }
 
-function describeFilter(filter: Filter): string {
-  const parts = Object.entries(filter).map(
-    ([name, value]) => `${FILTER_TITLES[name as FilterName].toLowerCase()} “${value}”`,
+function describeFilter(filter: Filter, sampleError: string | null): string {
+  const parts = Object.entries(filter).map(([name, value]) =>
+    name === 'fingerprint' && sampleError !== null
+      ? `errors like “${summarizeError(sampleError)}”`
+      : `${FILTER_TITLES[name as FilterName].toLowerCase()} “${value}”`,
   );
+  if (filter.text !== undefined && filter.matchCase === undefined) parts.push('ignoring case');
   return parts.length === 0
     ? 'No filter is set, so this applies to every queue.'
     : `All that match ${parts.join(', ')}.`;
@@ -144,14 +155,15 @@ function describeFilter(filter: Filter): string {
 const Confirmation = ({
   action,
   plan: { total, found, skipped, leftOut, isPartial },
-  filter,
+  selection,
 }: {
   readonly action: TaskAction;
   readonly plan: Plan;
-  readonly filter: Filter | null;
+  /** Describes the filter. Null if the user has selected rows. */
+  readonly selection: string | null;
 }) => (
   <div role="status">
-    {filter !== null && <p>{describeFilter(filter)}</p>}
+    {selection !== null && <p>{selection}</p>}
     {total === leftOut.rejectedCount ? (
       <p>None of them can be {action.done}.</p>
     ) : (
@@ -208,18 +220,25 @@ function Report({
 }: { readonly action: TaskAction } & Extract<Phase, { progress: Progress }>) {
   const remaining = total - changed - rejectedCount;
   const isOver = name === 'report';
-  const remainderNote = isStopped
-    ? ` Stopped: ${pluralize(remaining, 'task')} not changed.`
-    : ` ${pluralize(remaining, 'task')} had started or ended meanwhile.`;
+  const isUnknown = fatal instanceof UnknownOutcome;
+
+  const describeRemainder = (): string => {
+    const tasks = pluralize(remaining, 'task');
+    if (isUnknown) return ` Stopped: ${tasks} may or may not have been ${action.done}.`;
+    return isStopped
+      ? ` Stopped: ${tasks} not changed.`
+      : ` ${tasks} had started or ended meanwhile.`;
+  };
 
   return (
     <>
       <progress value={changed + rejectedCount} max={total} aria-label="Progress" />
       <p role="status" aria-busy={!isOver}>
+        {isUnknown && 'At least '}
         {count(changed)} of {count(total)} {action.done}
         {rejectedCount > 0 && `, ${count(rejectedCount)} failed`}
         {isOver ? '.' : '…'}
-        {isOver && remaining > 0 && remainderNote}
+        {isOver && remaining > 0 && describeRemainder()}
       </p>
       {isOver && <ErrorMessage error={fatal ?? null} />}
       {isOver && rejectedCount > 0 && (

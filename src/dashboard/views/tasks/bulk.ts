@@ -6,8 +6,9 @@
  * has no such route, so the browser collects the ids and sends one request for each task.
  */
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, callWithRetries, isTransient } from '../../api.js';
+import { type ApiError, isTransient } from '../../api.js';
 import type { Caller } from '../../rights.js';
+import { UnknownOutcome } from '../../write.js';
 import { type BulkRequest, canApply, narrow, runNow, type TaskAction } from './actions.js';
 import { type Filter, toApiQuery } from './filter.js';
 import { scanTasks } from './search.js';
@@ -63,10 +64,10 @@ async function planOnManager(
   signal: AbortSignal,
 ): Promise<Plan> {
   const call = (cursor: string | null, { dryRun }: { readonly dryRun: boolean }) =>
-    callWithRetries(
-      (tries) => callBulk({ ...request, dryRun, ...(cursor && { cursor }) }, tries),
-      signal,
-    );
+    callBulk({ ...request, dryRun, ...(cursor && { cursor }) }, signal).catch((error: ApiError) => {
+      // A dry run changes nothing, whatever has become of it.
+      throw dryRun && error instanceof UnknownOutcome ? error.lastError : error;
+    });
 
   let last = await call(null, { dryRun: true });
   while (last.isSearching && !signal.aborted) {
@@ -133,18 +134,18 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
   const run: Plan['run'] = async (onProgress) => {
     const progress: Progress = { changed: 0, rejectedCount: 0, rejected: [] };
     const remaining = ids.values();
-    let fatal: ApiError | null = null;
+    const fatalErrors: ApiError[] = [];
 
     // Several of these loops run at once. They share the iterator, so each id is taken only once.
     const work = async (): Promise<void> => {
       for (const id of remaining) {
-        if (signal.aborted || fatal !== null) return;
+        if (signal.aborted || fatalErrors.length > 0) return;
         try {
-          await callWithRetries((tries) => runNow(id, tries), signal);
+          await runNow(id, signal);
           progress.changed++;
         } catch (thrown) {
           const error = thrown as ApiError;
-          if (isFatal(error)) fatal = error;
+          if (isFatal(error)) fatalErrors.push(error);
           else addRejection(progress, id, error);
         }
         onProgress(progress);
@@ -152,7 +153,9 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
     };
 
     await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, work));
-    if (fatal !== null) throw fatal;
+    // The report must mention an unknown outcome, even if another call has failed before it.
+    const fatal = fatalErrors.find((error) => error instanceof UnknownOutcome) ?? fatalErrors[0];
+    if (fatal !== undefined) throw fatal;
     return progress.changed + progress.rejectedCount === total;
   };
 

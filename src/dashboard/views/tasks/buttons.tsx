@@ -3,11 +3,12 @@ import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/step
 import { hasFailedUndo } from '../../../model/steps/undo.js';
 import { pluralize } from '../../../model/text/counts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
-import { ConfirmButton, ErrorMessage } from '../../components/common.js';
+import { ActionButton, ConfirmButton } from '../../components/action-button.js';
+import { ErrorMessage } from '../../components/common.js';
 import { RollbackChoice } from '../../components/workflows/rollback-choice.js';
 import { useAction, useQuery } from '../../hooks.js';
 import type { Caller } from '../../rights.js';
+import { write } from '../../write.js';
 import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.js';
 import { SubmitButton } from './submit-dialog.js';
 
@@ -47,11 +48,11 @@ export function TaskButtons({
   const retry = async (choice?: RetryChoices): Promise<void> => {
     const query = choice === undefined ? {} : { ...choices, ...choice };
     setChoices(query);
-    const response = await callApi('retryTask', { params: { id }, query });
+    const response = await write('retryTask', { params: { id }, query });
     setDependents(response.dependents?.length ?? 0);
   };
   const retryDependents = async (): Promise<void> => {
-    await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
+    await write('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
   };
 
@@ -65,9 +66,9 @@ export function TaskButtons({
     return task.state === 'succeeded' ? null : <small class="buttons">{denial}</small>;
 
   const renderMainButton = (text: string, work: () => Promise<unknown>) => (
-    <button type="button" class="first" disabled={act.busy} onClick={() => act.run(work)}>
+    <ActionButton class="first" disabled={act.busy} act={() => act.run(work)}>
       {text}
-    </button>
+    </ActionButton>
   );
 
   return (
@@ -100,20 +101,20 @@ export function TaskButtons({
       />
       {needsChoice && (
         <p class="task-notice">
-          <button type="button" onClick={() => act.run(() => retry({ abortedSteps: 'repeat' }))}>
+          <ActionButton act={() => act.run(() => retry({ abortedSteps: 'repeat' }))}>
             Repeat aborted steps
-          </button>{' '}
-          <button type="button" onClick={() => act.run(() => retry({ abortedSteps: 'keep' }))}>
+          </ActionButton>{' '}
+          <ActionButton act={() => act.run(() => retry({ abortedSteps: 'keep' }))}>
             Keep their values
-          </button>
+          </ActionButton>
         </p>
       )}
       {dependents > 0 && (
         <p role="status" class="task-notice">
           {pluralize(dependents, 'other task')} had ended because of this one.{' '}
-          <button type="button" disabled={act.busy} onClick={() => act.run(retryDependents)}>
+          <ActionButton disabled={act.busy} act={() => act.run(retryDependents)}>
             Retry dependents too
-          </button>
+          </ActionButton>
         </p>
       )}
     </>

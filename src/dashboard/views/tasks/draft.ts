@@ -10,8 +10,8 @@ import { formatExactDuration } from '../../../model/text/durations.js';
 import { parsePayload, stringifyJson } from '../../../model/util/json-numbers.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { formatWords, parseWords } from '../../../protocol/text/run.js';
-import { ApiError } from '../../api.js';
-import { toNumberOrText } from '../../components/form.js';
+import { invalid } from '../../api.js';
+import { toDuration, toNumberOrText } from '../../components/form.js';
 
 export const EMPTY_DRAFT = {
   type: 'handler',
@@ -80,10 +80,6 @@ export function toDraft(task: TaskView): {
   return { draft, originalRun: null };
 }
 
-/** An error that the form has found itself, in the same shape as an error from a manager. */
-export const invalid = (path: readonly string[], reason: string): ApiError =>
-  new ApiError('invalidRequest', reason, { path, reason });
-
 function parseField<Value>(path: readonly string[], parse: () => Value): Value {
   try {
     return parse();
@@ -93,13 +89,22 @@ function parseField<Value>(path: readonly string[], parse: () => Value): Value {
 }
 
 export function parseJson(text: string): unknown {
-  // The first pass only checks the text.
-  JSON.parse(text, (_, value) => {
-    // JSON.stringify would turn an infinite number into null.
-    if (value === Infinity || value === -Infinity)
-      throw new Error('a number is too large for JSON: write it as a string');
-    return value;
-  });
+  let hasHugeNumber = false;
+  try {
+    // The first pass only checks the text.
+    JSON.parse(text, (_, value) => {
+      hasHugeNumber ||= value === Infinity || value === -Infinity;
+      return value;
+    });
+  } catch (error) {
+    // Browsers word this error differently, and only its position helps the user.
+    const [position] = /line \d+ column \d+/.exec((error as Error).message) ?? [];
+    const where = position === undefined ? '' : ` at ${position}`;
+    throw new Error(`this is not valid JSON${where}: put a text in double quotes, such as "yes"`);
+  }
+
+  // JSON.stringify would turn an infinite number into null.
+  if (hasHugeNumber) throw new Error('a number is too large for JSON: write it as a string');
   return parsePayload(text);
 }
 
@@ -143,8 +148,11 @@ export function toRequest(draft: Draft, originalRun: Run | null): TaskRequest {
   for (const name of ['id', 'queue'] as const) {
     if (draft[name].trim() !== '') request[name] = draft[name].trim();
   }
-  for (const name of ['priority', 'maxAttempts', 'timeout', 'delay'] as const) {
+  for (const name of ['priority', 'maxAttempts'] as const) {
     if (draft[name].trim() !== '') request[name] = toNumberOrText(draft[name]);
+  }
+  for (const name of ['timeout', 'delay'] as const) {
+    if (draft[name].trim() !== '') request[name] = toDuration([name], draft[name]);
   }
   if (draft.unique !== '') request['unique'] = { ...more.unique, key: draft.unique };
 

@@ -195,6 +195,12 @@ export function FilterForm({
           }
         />
         <Choice
+          label={FILTER_TITLES.matchCase}
+          value={filter.matchCase ?? ''}
+          titles={{ '': 'no', yes: 'yes' }}
+          onChange={(matchCase) => applyFilter({ ...draft, matchCase })}
+        />
+        <Choice
           label={FILTER_TITLES.undo}
           value={filter.undo ?? ''}
           titles={{ '': 'any', ...UNDO_LABELS }}

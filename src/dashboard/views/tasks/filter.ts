@@ -12,13 +12,14 @@ import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';
 
-/** The filters in the address, with their titles. All but `schedule` are named as in the API. */
+/** The filters in the address, with their titles. `toApiQuery` converts them for the API. */
 export const FILTER_TITLES = {
   kind: 'Kind',
   serviceId: 'Service',
   state: 'State',
   pendingReason: 'Pending reason',
   text: 'Text',
+  matchCase: 'Match case',
   queue: 'Queue',
   handler: 'Handler',
   nodeId: 'Node',
@@ -27,6 +28,7 @@ export const FILTER_TITLES = {
   since: 'Since',
   until: 'Until',
   group: 'Group',
+  hasGroup: 'Has a group',
   key: 'Unique key',
   fingerprint: 'Error group',
   undo: 'Undoing',
@@ -97,6 +99,7 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
   state: oneOf([...TASK_STATES, ...CONDITIONS]),
   pendingReason: oneOf(PENDING_REASONS),
   text: atMost(256),
+  matchCase: oneOf(['yes']),
   queue: NAME,
   handler: NAME,
   nodeId: NAME,
@@ -105,6 +108,7 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
   since: TIME,
   until: TIME,
   group: atMost(128),
+  hasGroup: oneOf(['yes', 'no']),
   key: atMost(256),
   undo: oneOf(UNDO_STATES),
   fingerprint: [
@@ -148,10 +152,19 @@ export function findFilterError(filter: Filter): FilterError | null {
 }
 
 /** The API accepts only one label, so `schedule` is left out if the filter also has a `label`. */
-export const toApiQuery = ({ schedule, since, until, ...rest }: Filter): QueryOf<'listTasks'> =>
+export const toApiQuery = ({
+  schedule,
+  since,
+  until,
+  hasGroup,
+  matchCase,
+  ...rest
+}: Filter): QueryOf<'listTasks'> =>
   ({
     ...(schedule !== undefined && { label: `schedule=${schedule}` }),
     ...(since !== undefined && { since: parseTime(since) }),
     ...(until !== undefined && { until: parseUntil(until, since) }),
+    ...(hasGroup !== undefined && { hasGroup: hasGroup === 'yes' }),
+    ...(rest.text !== undefined && matchCase === undefined && { ignoreCase: true }),
     ...rest,
   }) as QueryOf<'listTasks'>;

@@ -1,9 +1,11 @@
 import { useState } from 'preact/hooks';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import { ActionButton } from '../../components/action-button.js';
 import type { Caller } from '../../rights.js';
 import { count } from '../../text.js';
 import { CANCEL, canApply, narrow, RETRY, RUN_NOW, type TaskAction } from './actions.js';
 import { BulkDialog } from './bulk-dialog.js';
+import { errorOf } from './facts.js';
 import type { Filter } from './filter.js';
 
 /** The ids of the selected rows, or `all` for every task that matches the filter. */
@@ -52,9 +54,9 @@ export function SelectionBar({
       <div class="buttons">
         {actions.length === 0 && <span class="quiet">No action applies</span>}
         {actions.map((choice) => (
-          <button key={choice.name} type="button" onClick={() => setAction(choice)}>
+          <ActionButton key={choice.name} act={() => setAction(choice)}>
             {choice.name}…
-          </button>
+          </ActionButton>
         ))}
       </div>
       <button type="button" class="plain" onClick={() => select(NO_SELECTION)}>
@@ -64,6 +66,7 @@ export function SelectionBar({
         <BulkDialog
           action={action}
           rows={rows}
+          sampleError={tasks[0] === undefined ? null : errorOf(tasks[0])}
           filter={filter}
           caller={caller}
           onClose={(hasRun) => {

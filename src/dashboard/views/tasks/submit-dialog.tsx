@@ -5,13 +5,14 @@ import { defaultQueue } from '../../../model/queue.js';
 import { describePayload } from '../../../model/tasks/payload.js';
 import { formatFieldProblem } from '../../../protocol/errors.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, callApi, callWithRetries, isTransient, type Tries } from '../../api.js';
+import { type ApiError, invalid } from '../../api.js';
 import { TaskLink } from '../../components/common.js';
 import { Choice, Dialog, Field, Form } from '../../components/form.js';
 import { useAction } from '../../hooks.js';
 import { type Caller, canRunPrograms } from '../../rights.js';
 import { linkTo, navigate } from '../../router.js';
-import { type Draft, EMPTY_DRAFT, invalid, toDraft, toRequest } from './draft.js';
+import { UnknownOutcome, write } from '../../write.js';
+import { type Draft, EMPTY_DRAFT, toDraft, toRequest } from './draft.js';
 
 interface Props {
   readonly caller: Caller;
@@ -85,12 +86,11 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
     const body = { id: ownId, ...createRequest() };
     checkScope(caller, body);
 
-    const call = (tries: Tries) => callApi('submitTask', { body }, tries);
     const showTask = (id: string): void => {
       if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
     };
     try {
-      const { id, existing } = await callWithRetries(call, controller.signal);
+      const { id, existing } = await write('submitTask', { body }, controller.signal);
       if (existing && id !== ownId) setExistingId(id);
       else showTask(id);
     } catch (error) {
@@ -166,9 +166,9 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
         <div class="outcome">
           {errorField === END_OF_FORM && (
             <p role="alert" class="error">
-              {errorText}
-              {isTransient(error) &&
-                '. The task may have been submitted. You can safely submit again, because that will not create a second task.'}
+              {error instanceof UnknownOutcome
+                ? `The task may have been submitted, but ${error.lastError.message}. You can safely submit again, because that will not create a second task.`
+                : errorText}
             </p>
           )}
           {existingId !== null && (

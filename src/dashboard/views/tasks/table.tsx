@@ -6,6 +6,7 @@ import { getShownAttempt, getShownLimit } from '../../../model/tasks/attempts.js
 import { getCondition } from '../../../model/tasks/condition.js';
 import { summarizeError } from '../../../model/tasks/error-text.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import { ActionButton } from '../../components/action-button.js';
 import { Ago, ErrorMessage, State } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';
 import { useAction } from '../../hooks.js';
@@ -123,15 +124,14 @@ function Status({
           </span>
         )}
         {canApply(RUN_NOW, caller, task) && (
-          <button
-            type="button"
+          <ActionButton
             class="plain"
             aria-label={`Run now: ${task.id}`}
             disabled={act.busy}
-            onClick={() => act.run(() => runNow(task.id).then(onChanged))}
+            act={() => act.run(() => runNow(task.id).then(onChanged))}
           >
             Run now
-          </button>
+          </ActionButton>
         )}
       </div>
       {summary && (

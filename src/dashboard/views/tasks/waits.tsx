@@ -1,13 +1,12 @@
-import { useMemo, useRef, useState } from 'preact/hooks';
-import { v7 } from 'uuid';
+import { useState } from 'preact/hooks';
 import { describeWaits, type WaitKind } from '../../../model/steps/history.js';
 import type { CheckpointView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
-import { ConfirmButton, ErrorMessage } from '../../components/common.js';
-import { Dialog, Field, Form } from '../../components/form.js';
+import { ConfirmButton } from '../../components/action-button.js';
+import { ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { clusterNow, duration, formatDateTime } from '../../text.js';
-import { parseJson } from './draft.js';
+import { acceptRejectedRepeat, write } from '../../write.js';
+import { SignalDialog } from './signal-dialog.js';
 
 /** What the task with this id waits for, with a button for each wait that a person can end. */
 export function OpenWaits({
@@ -23,6 +22,10 @@ export function OpenWaits({
 }) {
   const act = useAction(refresh);
   const [signal, setSignal] = useState<string | null>(null);
+  const wake = (name: string) =>
+    write('wakeTask', { params: { id }, body: { name } }).catch(
+      acceptRejectedRepeat('notSleeping'),
+    );
 
   return (
     <>
@@ -42,7 +45,7 @@ export function OpenWaits({
               <ConfirmButton
                 text="End sleep"
                 disabled={act.busy}
-                act={() => act.run(() => callApi('wakeTask', { params: { id }, body: { name } }))}
+                act={() => act.run(() => wake(name))}
               />
             )}
           </li>
@@ -67,45 +70,4 @@ export function OpenWaits({
 function describeEnd(kind: CheckpointView['kind'], until: number): string {
   const end = `until ${formatDateTime(until)} (in ${duration(until - clusterNow())})`;
   return kind === 'wait' ? `at most ${end}` : end;
-}
-
-function SignalDialog({
-  id,
-  name,
-  onClose,
-}: {
-  readonly id: string;
-  readonly name: string;
-  readonly onClose: () => void;
-}) {
-  const dialog = useRef<HTMLDialogElement>(null);
-  const close = () => dialog.current?.close();
-  const act = useAction(close);
-  const [text, setText] = useState('');
-
-  // Sending the same form again after a lost response must not deliver a second signal.
-  const requestId = useMemo(() => v7(), [text]);
-  const send = async () => {
-    const value = parseJson(text.trim() || 'null');
-    await callApi('signalTask', { params: { id }, body: { name, value, requestId } });
-  };
-
-  return (
-    <Dialog element={dialog} title={`Send the signal "${name}"`} onClose={onClose}>
-      <Form act={() => act.run(send)}>
-        <Field label="Value (JSON)" value={text} onChange={setText} placeholder="null" rows={5} />
-        <div class="outcome">
-          <ErrorMessage error={act.error} />
-          <div class="buttons">
-            <button type="button" onClick={close}>
-              Close
-            </button>
-            <button type="submit" class="first" aria-disabled={act.busy}>
-              Send
-            </button>
-          </div>
-        </div>
-      </Form>
-    </Dialog>
-  );
 }

@@ -38,11 +38,13 @@ export function clusterHandlers(options: HandlersOptions) {
   return implement({
     getLeader: async () => {
       const { leader } = replica;
+      const { leaderlessMs } = replica.contact;
       const cluster = getClusterRef(replica);
       // A restored manager learns its origin from the log, which it applies once there is a leader.
       const knowsOrigin = replica.isLeader ? replica.leadership !== null : leader !== null;
       return {
         leader: leader === null ? null : { serverId: leader.id, address: leader.api },
+        ...(leaderlessMs !== null && { leaderlessMs: Math.round(leaderlessMs) }),
         term: replica.status().term,
         cluster,
         ...(knowsOrigin && { originId: replica.state.originId ?? cluster.id }),
@@ -171,6 +173,17 @@ function getPeerRole(status: RaftStatus, id: RaftStatus['id']): string {
   return id === status.leader ? 'leader' : getFollowerRole(status, id);
 }
 
+/** Without a leader, voters that reach each other exchange messages at least once in this time. */
+const SILENT_ELECTION_TIMEOUTS = 4;
+
+function listSilentVoters({ replica, config }: HandlersOptions, status: RaftStatus): string[] {
+  const { tickMs, electionTicks } = config.timing;
+  const maxSilentMs = SILENT_ELECTION_TIMEOUTS * electionTicks * tickMs;
+  return status.configuration.voters
+    .filter((id) => id !== status.id && replica.contact.getSilentMs(id) > maxSilentMs)
+    .map((id) => replica.members.getName(id));
+}
+
 export function clusterView(options: HandlersOptions, scope: Scope): ClusterView {
   const { replica, config, version } = options;
   // The store is hidden from a caller who is limited to some queues.
@@ -208,6 +221,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
     commit: status.commit,
     revision: state.revision,
     managers,
+    ...(status.leader === NO_SERVER && { silentManagers: listSilentVoters(options, status) }),
     ...(tolerance && { failureTolerance: tolerance.count }),
     tasks: countTasks(state, scope),
     nodes,

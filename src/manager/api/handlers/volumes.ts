@@ -83,7 +83,13 @@ function toVolumeView(
   backup: VolumeView['backup'],
 ): VolumeView {
   const { name, nodeId } = volume;
-  const problem = findVolumeProblem(state, volume);
+  // A drain keeps new tasks away from the volume, but does the volume itself no harm.
+  const node = state.nodes.get(nodeId);
+  const isOnlyDraining =
+    node?.state === 'draining' &&
+    node.readyVolumes.includes(name) &&
+    !state.volumes.backups.get(name)?.restore;
+  const problem = isOnlyDraining ? null : findVolumeProblem(state, volume);
   return {
     name,
     ...(volume.application && { application: volume.application }),

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
-import type { FastifyInstance } from 'fastify';
+import type { FastifyInstance, FastifyReply } from 'fastify';
 import { getOrCreate } from '../../../model/util/multimap.js';
 import { PAGE_ASSETS, PAGES } from '../../../protocol/dashboard-pages.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -68,6 +68,12 @@ export function registerDashboard(app: FastifyInstance, count: (status: number) 
       },
     });
   }
+}
+
+/** Sends the page for an address that does not exist, so that the page can say so. */
+export function sendNotFoundPage(reply: FastifyReply): void {
+  const headers = { ...HEADERS, 'content-type': 'text/html; charset=utf-8' };
+  void reply.code(404).headers(headers).send(readAsset('index.html'));
 }
 
 /** Reads a file of the build of src/dashboard. */

@@ -1,8 +1,9 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods } from 'fastify';
+import { asksForPage } from '../../../protocol/dashboard-pages.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { routes } from '../../../protocol/routes.js';
-import { DASHBOARD_FILES } from './dashboard.js';
+import { DASHBOARD_FILES, sendNotFoundPage } from './dashboard.js';
 
 /** The paths outside of the table of routes. */
 const OTHER_PATHS = [
@@ -67,6 +68,7 @@ export function registerFallbacks(app: FastifyInstance): void {
     const { method, url } = request;
     const allow = getAllowedMethods(url).join(', ');
     if (allow === '') {
+      if (asksForPage(method, url, request.headers.accept)) return sendNotFoundPage(reply);
       const detail = `there is no ${method} ${url.slice(0, 200)}; see /v1/openapi.json`;
       return done(new QuorateError('routeNotFound', detail));
     }

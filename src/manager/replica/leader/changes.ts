@@ -65,6 +65,8 @@ export class LeaderChanges {
   #leader: ServerId = NO_SERVER;
   /** Like `#leader`, but keeps its value while no leader is known. */
   #lastKnownLeader: ServerId = NO_SERVER;
+  /** When `#leader` last changed, or else when the process started. */
+  #changedAt: MonotonicTime;
   /** Whether a campaign has been counted since the last leader became known. */
   #hasCampaigned = false;
   #isHandingOver = false;
@@ -76,6 +78,17 @@ export class LeaderChanges {
     this.#context = context;
     this.#tickDelays = tickDelays;
     this.writes = new RecentDurations(context.clock);
+    this.#changedAt = context.clock.nowMs();
+  }
+
+  /** For how long this manager has known no leader, or null if it knows a leader. */
+  get leaderlessMs(): number | null {
+    return this.#leader === NO_SERVER ? this.#context.clock.nowMs() - this.#changedAt : null;
+  }
+
+  /** How long ago the last message of a manager arrived. Infinite if none has arrived. */
+  getSilentMs(server: ServerId): number {
+    return this.#context.clock.nowMs() - (this.#heardAt.get(server) ?? Number.NEGATIVE_INFINITY);
   }
 
   /** Called before a `transferLeadership` event. A transfer in progress keeps its reason. */
@@ -115,6 +128,7 @@ export class LeaderChanges {
       this.#hasCampaigned = false;
     }
     this.#leader = leader;
+    this.#changedAt = this.#context.clock.nowMs();
   }
 
   #observeHandover(raft: Raft, event: RaftEvent): void {
@@ -131,6 +145,7 @@ export class LeaderChanges {
    */
   leave(raft: Raft, reason: StepDownReason): void {
     if (this.#leader === this.#context.self) this.#recordStepDown(raft, reason, null);
+    if (this.#leader !== NO_SERVER) this.#changedAt = this.#context.clock.nowMs();
     this.#leader = NO_SERVER;
   }
 

@@ -24,6 +24,7 @@ export function taskFilter(
     handler: handler ?? null,
     queue: queue ?? null,
     group: group ?? null,
+    hasGroup: query.hasGroup ?? null,
     key: key ?? null,
     label: label === undefined ? null : parseLabel(label),
     undo: query.undo ?? null,
@@ -31,6 +32,7 @@ export function taskFilter(
     sinceMs: since === undefined ? ANY_TASK.sinceMs : parseTime(clockSegments, since, 'since'),
     untilMs: until === undefined ? ANY_TASK.untilMs : parseTime(clockSegments, until, 'until'),
     text: text ?? null,
+    ignoreCase: query.ignoreCase === true,
   };
 }
 

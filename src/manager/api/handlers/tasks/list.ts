@@ -46,7 +46,7 @@ import {
   TASKS_PER_UNFINISHED_PACK,
   type Task,
 } from '../../../../model/task.js';
-import type { PayloadReader } from '../../../../model/tasks/payload.js';
+import type { Payload, PayloadReader } from '../../../../model/tasks/payload.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { payloadContains } from '../../../../shared/payload.js';
@@ -281,8 +281,11 @@ class Page<View extends AnyView = AnyView> {
     const { readPayload } = this.#source;
     this.#searchedBytes += expandedBytes(task);
 
+    const { ignoreCase } = this.options.filter;
+    const isInPayload = (payload: Payload, part: string): boolean =>
+      payloadContains(readPayload(payload), part, ignoreCase);
     const contains = (form: string): boolean =>
-      containsText(fullTask, form, (payload) => payloadContains(readPayload(payload), form));
+      containsText(fullTask, form, isInPayload, ignoreCase);
     const compact = compactJson(text);
     return contains(text) || (compact !== text && contains(compact));
   }

@@ -173,7 +173,8 @@ function readMember(
     counts: { ...NO_COUNTS, [state]: 1 },
     dependsOn: view.dependsOn,
     // `causedBy` is set for a member that ended only because of another task.
-    failedTask: state === 'failed' && view.causedBy === null ? id : null,
+    failedTask: state === 'failed' && view.causedBy === null && !view.allowed ? id : null,
+    notRun: Number(state === 'failed' && view.causedBy !== null),
     queuedAt,
     startedAt: state === 'pending' || view.causedBy !== null ? null : view.startedAt,
     finishedAt: view.finishedAt,
@@ -188,7 +189,8 @@ function readMember(
     kind: `array of ${member.kind}`,
     size: array.size,
     counts: { ...NO_COUNTS, ...array.counts },
-    failedTask: hasFailed ? array.causedBy : null,
+    failedTask: hasFailed && !view.allowed ? array.causedBy : null,
+    notRun: Number(state === 'failed' && view.causedBy !== null && !hasFailed),
     startedAt: findArrayStart(reader, task),
   };
 }
@@ -284,6 +286,7 @@ function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
   );
   const areAllRetrying = unfinished.length > 0 && unfinished.every(({ retrying }) => retrying);
 
+  const notRun = group.filter((member) => member.notRun === 1).length;
   const timesOf = (name: 'startedAt' | 'finishedAt') => group.map((member) => member[name]);
   return {
     id: first.id,
@@ -296,6 +299,7 @@ function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
     ...(pendingReason && otherReasons.length === 0 && { pendingReason }),
     ...(areAllRetrying && { retrying: true as const }),
     failedTask: group.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null,
+    ...(notRun > 0 && { notRun }),
     readyAt: pickTime(readyTimes, Math.min),
     startedAt: pickTime(timesOf('startedAt'), Math.min),
     finishedAt: unfinished.length > 0 ? null : pickTime(timesOf('finishedAt'), Math.max),

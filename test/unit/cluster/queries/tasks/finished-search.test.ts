@@ -206,6 +206,7 @@ function listTexts(
     ...Object.values(own.labels),
     run.type === 'exec' ? run.argv.join(' ') : '',
     ...values,
+    ...values.map((json) => json.replace(/\\(["\\])/g, '$1')),
     ...values.map((json) => json.replaceAll('":', '": ')),
     ...(result === null ? [] : [result.output, formatErrorChain(result)]),
   ].filter((text) => text !== '');
@@ -226,6 +227,7 @@ function anyFilterFor(archive: Archive, task: FullTask): fc.Arbitrary<TaskQuery>
     { kind: options.kind as TaskQuery['kind'] },
     { serviceId: options.serviceId },
     { atMostOnce: true },
+    { hasGroup: own.group !== '' },
     { sinceMs: getTaskTime(task) },
     { untilMs: getTaskTime(task) },
     { scope: ['mail*'] },
@@ -234,7 +236,13 @@ function anyFilterFor(archive: Archive, task: FullTask): fc.Arbitrary<TaskQuery>
   const anyExcerpt = fc
     .tuple(fc.constantFrom(...listTexts(archive, task)), fc.nat(), fc.integer({ min: 1, max: 30 }))
     .map(([text, start, length]) => text.slice(start % text.length).slice(0, length))
-    .map((excerpt) => ({ text: Buffer.from(excerpt).toString() }));
+    .map((excerpt) => Buffer.from(excerpt).toString())
+    .chain((text) =>
+      fc.constantFrom<Partial<TaskQuery>>(
+        { text, ignoreCase: false },
+        { text: text.toUpperCase(), ignoreCase: true },
+      ),
+    );
 
   return fc
     .array(fc.oneof(anyField, anyExcerpt), { minLength: 1, maxLength: 3 })
@@ -245,7 +253,12 @@ function anyFilterFor(archive: Archive, task: FullTask): fc.Arbitrary<TaskQuery>
 function isMatch(archive: Archive, filter: TaskQuery, task: FullTask): boolean {
   const { readPayload } = archive.sim.leader.replica;
   const contains = (text: string): boolean =>
-    containsText(task, text, (payload) => payloadContains(readPayload(payload), text));
+    containsText(
+      task,
+      text,
+      (payload, part) => payloadContains(readPayload(payload), part, filter.ignoreCase),
+      filter.ignoreCase,
+    );
   if (!matches(filter, task, () => task)) return false;
   return filter.text === null || contains(filter.text) || contains(compactJson(filter.text));
 }

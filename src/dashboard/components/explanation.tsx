@@ -1,0 +1,23 @@
+/** The manager's explanation of why a task waits. */
+import type { Explanation } from '../../protocol/schemas/tasks.js';
+import { omitState } from '../conditions.js';
+import { useQuery } from '../hooks.js';
+import { toLocalTimes } from '../text.js';
+
+const POLL_MS = 3000;
+
+export function TaskExplanation({ id }: { readonly id: string }) {
+  const { response } = useQuery('explainTask', { params: { id } }, POLL_MS);
+  return response && <Explained {...response} />;
+}
+
+export const Explained = ({ summary, unblock }: Explanation) => (
+  <>
+    <p>{toLocalTimes(omitState(summary))}</p>
+    {unblock.map((advice) => (
+      <p key={advice} class="quiet">
+        {toLocalTimes(advice)}
+      </p>
+    ))}
+  </>
+);

@@ -1,0 +1,188 @@
+/** The dashboard's pages name the real cause, and the real state. */
+import { TestCluster } from '../../support/e2e/cluster.js';
+import t from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
+import { openBrowser } from './browser.js';
+import { region, startScene, visit } from './scene.js';
+import { button, createGate, handler } from './task-helpers.js';
+
+const DAY_MS = 86_400_000;
+
+function fail(input: unknown): never {
+  throw new Error(String(input));
+}
+
+t.setTimeout(900_000);
+
+t.test('causes', { timeout: 900_000 }, async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+
+  await t.test('a workflow names the failure that was not allowed', async (t) => {
+    let isRepaired = false;
+    const handlers = { fail, deploy: () => isRepaired || fail('no such host'), notify: () => null };
+    const { client, open } = await startScene(t, browser, { handlers });
+    await client.workflows.submit({
+      id: 'release',
+      tasks: [
+        {
+          id: 'mirror',
+          run: handler('fail', 'mirror is down'),
+          maxAttempts: 1,
+          allowFailure: true,
+        },
+        { id: 'deploy', run: handler('deploy'), maxAttempts: 1, dependsOn: ['mirror'] },
+        { id: 'notify', run: handler('notify'), dependsOn: ['deploy'] },
+      ],
+    });
+    await client.waitFor('release');
+
+    const page = await open('/workflows/release');
+    await page.getByText('3 tasks: 2 failed, 1 not run').waitFor();
+    t.match(await region(page, 'Cause').innerText(), /^deploy failed.*no such host/s);
+
+    isRepaired = true;
+    await button(page, 'Retry').click();
+    await page.locator('.title .state', { hasText: 'succeeded' }).waitFor();
+    const workflow = await client.workflows.get('release');
+    t.ok((workflow.retriedAt ?? 0) > workflow.submittedAt);
+
+    // The workflow now seems to have been idle for three days before its retry.
+    const json = { ...workflow, submittedAt: workflow.submittedAt - 3 * DAY_MS };
+    await page.route(/v1\/workflows\/release$/, (route) => route.fulfill({ json }));
+    await page.reload();
+    await region(page, 'Timeline').waitFor();
+    await page.waitForResponse(/v1\/overview/);
+    t.equal(await region(page, 'Cause').count(), 0);
+    t.match(await region(page, 'Details').innerText(), /, after [\d.]+ s/);
+  });
+
+  await t.test('a schedule shows its waiting runs, and why they wait', async (t) => {
+    const { client, open } = await startScene(t, browser, { handlers: { fail } });
+    const task = { run: handler('nowhere') };
+    await client.schedules.upsert('sync', { every: '1d', overlap: 'allow', task });
+    for (let runs = 0; runs < 11; runs++) await client.schedules.run('sync');
+
+    const page = await open('/schedules/sync');
+    await region(page, 'Waiting runs').getByText('11 runs are waiting.').waitFor();
+    await region(page, 'Waiting runs')
+      .getByText(/handler .?nowhere/)
+      .first()
+      .waitFor();
+    t.equal(await region(page, 'Recent runs').locator('tbody tr').count(), 11);
+
+    const month = new Date(Date.now() + 82 * DAY_MS).getUTCMonth() + 1;
+    await client.schedules.upsert('yearly', { cron: `0 0 1 ${month} *`, timeZone: 'UTC', task });
+    await page.getByRole('link', { name: 'Schedules', exact: true }).click();
+    t.match(
+      await page.getByRole('row', { name: 'yearly' }).locator('time small').innerText(),
+      / 1 \w+ 20\d\d/,
+    );
+  });
+
+  await t.test('failures show their age, and follow a retry', async (t) => {
+    const { client, open } = await startScene(t, browser, { handlers: { fail } });
+    await client.submit('fail', 'the card has expired', { id: 'a', maxAttempts: 1 });
+    await client.waitFor('a');
+    await client.queues.pause('fail');
+
+    const page = await open('/failures');
+    await page.getByText(/Counted .* ago/).waitFor();
+    await button(page, 'Retry 1 task of fail').click();
+    await page
+      .getByRole('dialog')
+      .getByText(/errors like “fail: .*the card has expired”/)
+      .waitFor();
+
+    // The next search takes long, as in a large cluster.
+    const search = createGate();
+    await page.route(/v1\/failures/, (route) => search.opened.then(() => route.continue()));
+    await button(page, 'Retry 1 task').click();
+    await button(page, 'Close').click();
+    await page.getByRole('article').waitFor({ state: 'detached' });
+    search.open();
+    await page.getByText('No failed task matches').waitFor();
+
+    await page.goto(new URL('/tasks/a', page.url()).href);
+    await page.getByRole('link', { name: 'Open its queue' }).click();
+    await button(page, 'Resume fail').waitFor();
+  });
+
+  await t.test('times are local, and a mistyped address gets a page', async (t) => {
+    const { client, open } = await startScene(t, browser);
+    const runAt = new Date(Date.now() + DAY_MS);
+    runAt.setUTCHours(3, 0, 0, 0);
+    await client.submit('mail', null, { id: 'a', runAt });
+
+    const page = await open('/tasks/a');
+    const text = await region(page, 'Scheduling').innerText();
+    t.match(text, /12:00:00/);
+    t.notMatch(text, /UTC/);
+
+    t.equal((await page.goto(new URL('/taks', page.url()).href))?.status(), 404);
+    await page.getByText('There is no such view.').waitFor();
+    await page.goto(new URL('/v1/taks', page.url()).href);
+    await page.getByText('routeNotFound').waitFor();
+  });
+
+  await t.test('versions of a service, a drain and a lost node', async (t) => {
+    const cluster = await TestCluster.start(t, {
+      plainText: 'the browser does not trust the CA',
+      managers: 1,
+      workers: ['w1'],
+    });
+    const { client } = cluster;
+    const address = cluster.local.addresses[0];
+    const deploy = async (script: string, state: string, more = {}) => {
+      const update = { minHealthyTime: script === 'exit 1' ? '1h' : 0 };
+      await client.services.upsert('web', {
+        command: ['sh', '-c', script],
+        replicas: 1,
+        update,
+        ...more,
+      });
+      await waitFor(state, async () => (await client.services.get('web')).rollout.state === state);
+    };
+    await deploy('exec sleep 601', 'complete');
+    await deploy('exec sleep 602', 'complete');
+    await deploy('exit 1', 'rolledBack');
+    await deploy('exec sleep 604', 'progressing', { resources: { cpu: 500 } });
+
+    const page = await visit(t, browser, `${address}/services/web`);
+    const version = (number: number) =>
+      page
+        .locator('.service-versions > li')
+        .filter({ has: page.getByText(`Version ${number}`, { exact: true }) });
+    await version(2).getByText('serving').waitFor();
+    t.same(await version(3).locator('.tag').allInnerTexts(), ['failed']);
+    t.same(await region(page, 'Versions').getByRole('button').allInnerTexts(), [
+      'Roll out 3 again',
+      'Roll back to 2',
+      'Roll back to 1',
+    ]);
+
+    await client.volumes.create('data', 'w1');
+    await waitFor('the volume', async () => (await client.volumes.get('data')).state === 'ready');
+    const { id } = await client.submit({
+      run: { type: 'exec', argv: ['sh', '-c', 'echo hello; exec sleep 600'] },
+    });
+    const log = await visit(t, browser, `${address}/tasks/${id}`);
+    await log.getByText('hello', { exact: true }).waitFor();
+
+    await page.goto(`${address}/nodes/w1`);
+    await button(page, 'Drain').click();
+    await button(page, 'Undrain').waitFor();
+    await page.reload();
+    t.match(await region(page, 'Volumes').getByRole('row', { name: 'data' }).innerText(), /ready/);
+    await page.getByRole('combobox').selectOption('Stop tasks in 1 h');
+    await button(page, 'Set deadline').click();
+    await page.getByText(/will be stopped in (59|60) min/).waitFor();
+
+    await cluster.killWorker('w1');
+    await page.getByText('Its worker stopped responding').waitFor();
+    t.notMatch((await page.locator('.node-work .state').allInnerTexts()).join(), /running/);
+
+    await log.reload();
+    await region(log, 'Output').getByText('node w1 does not respond').waitFor();
+  });
+});

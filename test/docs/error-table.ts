@@ -138,7 +138,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   taskNotFinished: [
     'api',
-    'You tried to delete a task that has not finished, or to retry a task that is still being cancelled',
+    'You tried to delete a task that has not finished or a workflow whose member owes an undo, or to retry a task that is still being cancelled',
     'Wait until the task has finished. To delete an unfinished task, cancel it first',
   ],
   notSleeping: [

@@ -5,6 +5,7 @@ import { checkPermission } from '../../../../cluster/commands/table.js';
 import { MAX_PURGED_TASKS } from '../../../../cluster/queries/tasks/retention.js';
 import { canSee, scopeOf } from '../../../../model/access/scope.js';
 import type { Command } from '../../../../model/command.js';
+import { getUndoState } from '../../../../model/steps/undo.js';
 import type { Task } from '../../../../model/task.js';
 import { hasRule } from '../../../../model/versions.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -88,6 +89,12 @@ async function findDeletable(
       throw new QuorateError(
         'taskNotFinished',
         `deleting task ${root.id} also deletes its descendant ${task.id}, which has not finished: wait for that task, or cancel it first`,
+      );
+    // Such a member cannot simply stay, because it can be undone only while its workflow exists.
+    if (getUndoState(task) === 'outstanding')
+      throw new QuorateError(
+        'taskNotFinished',
+        `deleting workflow ${root.id} also deletes its member ${task.id}, whose undoing is outstanding: undo that task first, or delete it if you have undone its work by hand`,
       );
   };
   return new DescendantSearch(replica, root, check).run();

@@ -74,6 +74,28 @@ t.test('a child that owes an undo stays, with its workflow and its own children'
   t.equal(getStatus('kids:0').finishedAt, null, 'its undoing can still begin');
 });
 
+t.test('a workflow is not deleted while one of its members owes an undo', async (t) => {
+  const { call, append, report, find, remove } = await open({}, { owesUndo: true });
+  const tasks = [
+    { id: 'mail', run },
+    { id: 'order', run, dependsOn: ['mail'] },
+  ];
+  await call('submitWorkflow', { body: { id: 'flow', tasks } });
+  await report('flow:mail', 'succeeded');
+  await append('flow:order', { kind: 'undoable', name: 'charge' });
+  await call('cancelTask', { params: { id: 'flow:order' }, body: { force: true } });
+  const ids = ['flow', 'flow:mail', 'flow:order'];
+  const listLeft = () => ids.filter((id) => find(id) !== null);
+
+  await t.rejects(remove('flow'), { code: 'taskNotFinished', message: /flow:order, whose undo/ });
+  await t.rejects(remove('kids'), { code: 'taskNotFinished', message: /kids:0, whose undo/ });
+  t.same(listLeft(), ids);
+
+  await remove('flow:order');
+  await remove('flow');
+  t.same(listLeft(), []);
+});
+
 t.test('nothing is deleted if a descendant is unfinished, or beyond the token', async (t) => {
   const { call, remove, listExisting } = await open();
   const caller = { ...ANONYMOUS, name: 'team', role: 'submit', queues: ['work'] };

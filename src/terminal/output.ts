@@ -1,5 +1,6 @@
 /** Writes to the terminal: results to stdout, messages to stderr. */
 
+import { fstatSync, statSync } from 'node:fs';
 import { styleText } from 'node:util';
 import { formatCount } from '../model/text/counts.js';
 import type { WallTime } from '../model/time.js';
@@ -12,6 +13,13 @@ type Stream = NodeJS.WriteStream;
 export const isTerminal = (stream: Stream): boolean => stream.isTTY === true;
 const coloured = (stream: Stream): boolean =>
   isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
+
+/** Whether stdout goes to /dev/null. */
+export function isStdoutDiscarded(): boolean {
+  const stdout = fstatSync(process.stdout.fd);
+  const nullDevice = statSync('/dev/null', { throwIfNoEntry: false });
+  return stdout.isCharacterDevice() && stdout.rdev === nullDevice?.rdev;
+}
 
 /** Uses colour only on a terminal, and respects NO_COLOR. */
 export function colorize(stream: Stream, style: Style, text: string): string {

@@ -19,6 +19,7 @@ import {
   colorize,
   continueOnOutputError,
   formatDuration,
+  isStdoutDiscarded,
   printJson,
   printStderr,
 } from '../../terminal/output.js';
@@ -64,7 +65,7 @@ export const command = (): Command =>
     )
     .option(
       '--as-log',
-      "stdout is only a log, so keep the task's exit code even if stdout is incomplete, has masked secrets or has several attempts. Otherwise that gives the exit code 74, unless stdout is a terminal",
+      "stdout is only a log, so keep the task's exit code even if stdout is incomplete, has masked secrets or has several attempts. Otherwise that gives the exit code 74, unless stdout is a terminal or /dev/null",
     )
     .option('-q, --quiet', 'print only errors on stderr')
     .passThroughOptions()
@@ -107,7 +108,8 @@ async function run(argv: string[], flags: Flags): Promise<void> {
 }
 
 /** A file or another program may depend on every byte, and nobody is there to read a notice. */
-const isStdoutData = ({ asLog }: Flags): boolean => asLog !== true && !process.stdout.isTTY;
+const isStdoutData = ({ asLog }: Flags): boolean =>
+  asLog !== true && !process.stdout.isTTY && !isStdoutDiscarded();
 
 /** Builds a task from the command line, or reads a workflow from --file. */
 async function readRequest(argv: string[], flags: Flags) {

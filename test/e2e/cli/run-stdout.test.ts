@@ -51,6 +51,13 @@ t.test('the exit code says whether stdout is whole', async (t) => {
     t.equal(spawnSync('script', ['-qec', command, '/dev/null'], { env }).status, 0);
   });
 
+  await t.test('/dev/null cannot be spoilt, unlike another device', async (t) => {
+    const command = `'${process.execPath}' '${CLI}' run --secret USER_NAME -- echo postgres`;
+    const env = { ...process.env, ...environmentFor(cluster.local.addresses) };
+    const runInto = (path: string) => spawnSync('sh', ['-c', `${command} > ${path}`], { env });
+    t.same([runInto('/dev/null').status, runInto('/dev/zero').status], [0, 74]);
+  });
+
   await t.test('two attempts', async (t) => {
     const retry = ['--max-attempts', '2'];
     const succeedsSecond = '[ $QUORATE_ATTEMPT = 2 ]';

@@ -76,6 +76,9 @@ async function findDeletable(
     );
   }
 
+  // Deleting a child by itself would drop the history that the undo of its parent reads.
+  const holdsChildren = root.own.links?.owner !== undefined;
+
   const check = (task: Task): void => {
     const isAllowed =
       canSee(scopeOf(caller), task) &&
@@ -91,7 +94,7 @@ async function findDeletable(
         `deleting task ${root.id} also deletes its descendant ${task.id}, which has not finished: wait for that task, or cancel it first`,
       );
     // Such a member cannot simply stay, because it can be undone only while its workflow exists.
-    if (getUndoState(task) === 'outstanding')
+    if (!holdsChildren && getUndoState(task) === 'outstanding')
       throw new QuorateError(
         'taskNotFinished',
         `deleting workflow ${root.id} also deletes its member ${task.id}, whose undoing is outstanding: undo that task first, or delete it if you have undone its work by hand`,

@@ -4,8 +4,9 @@
  */
 
 import { taskId } from '../../../../src/model/ids.js';
-import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
-import { item, submit } from '../../../support/cluster/replicas.js';
+import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
+import { item, NEWEST_VERSION, submit } from '../../../support/cluster/replicas.js';
+import { after } from '../../../support/cluster/retry-story.js';
 import {
   A,
   add,
@@ -205,18 +206,55 @@ t.test('a task is not retried once the steps after its irreversible step are und
   cluster.refuses(RETRY, { code: 'retryRejected', reason: /after its irreversible step/ });
 });
 
-t.test('an undoing needs no dependency, but must not go behind its own dependent', async () => {
-  const cluster = new Story().accepts(setQueue('work', { ordered: true }));
-  cluster.start('first').end('first', 'succeeded');
-  cluster.accepts(add(job('a', { group: 'g' }, 'first'))).run('a');
-  cluster.append('a', UNDOABLE, HOLD).accepts(cancel('a')).end('a', 'cancelled');
-  cluster.run('a').end('a', 'cancelled').accepts(deleteTask('first'));
+// Version 10 removes the dependency, and later versions keep what the undoing may need of it.
+for (const version of [OLDEST_PEER_VERSION, NEWEST_VERSION])
+  t.test(
+    `an undoing must not go behind its own dependent, at version ${version.number}`,
+    async () => {
+      const cluster = new Story().accepts(setQueue('work', { ordered: true }));
+      for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+        state.version = version;
+      cluster.start('first').end('first', 'succeeded');
+      cluster.accepts(add(job('a', { group: 'g' }, 'first'))).run('a');
+      cluster.append('a', UNDOABLE, HOLD).accepts(cancel('a')).end('a', 'cancelled');
+      cluster.run('a').end('a', 'cancelled').accepts(deleteTask('first'));
 
-  const dependsOn = [{ id: A, on: 'finished' }] as const;
-  cluster.accepts(add(withLinks(job('b', { group: 'g' }), { dependsOn })));
-  cluster.refuses(RETRY, { code: 'retryRejected', reason: /runs in order.* depend on a/ });
+      const dependsOn = [{ id: A, on: 'finished' }] as const;
+      cluster.accepts(add(withLinks(job('b', { group: 'g' }), { dependsOn })));
+      cluster.refuses(RETRY, { code: 'retryRejected', reason: /runs in order.* depend on a/ });
 
-  cluster.accepts(cancel('b')).accepts(RETRY);
+      cluster.accepts(cancel('b')).accepts(RETRY);
+    },
+  );
+
+t.test('a workflow is retried after its rollback only if the caller says so', async () => {
+  const refund = after(job(':refund'), ':ship', 'ranAndFailed');
+  const cluster = new Story().accepts(add(workflow('w', job(':charge'), job(':ship'), refund)));
+  cluster.run('w:charge').end('w:charge', 'succeeded').run('w:ship').end('w:ship', 'failed');
+  cluster.run('w:refund').end('w:refund', 'succeeded');
+
+  cluster.refuses(retry('w'), { code: 'retryRejected', reason: /w:refund has run after/ });
+  cluster.accepts({ ...retry('w'), afterRollback: true });
+});
+
+t.test('the children of a task are not deleted once that task has been retried', async (t) => {
+  const cluster = new Story().start('a').append('a', children('a', 'w'));
+  cluster.run('w:0').end('w:0', 'succeeded').end('a', 'failed');
+  const seqs = [cluster.task('w:0').status.finishedSeq];
+
+  cluster.accepts(RETRY);
+  const purge = { type: 'purge', upTo: 0, seqs, rootId: A } as const;
+  cluster.refuses(purge, { code: 'taskNotFinished' });
+  t.equal(cluster.stateOf('w:0'), 'succeeded');
+
+  cluster.run('a').end('a', 'failed').accepts(purge);
+});
+
+t.test('version 10 does not look at the root of a purge', async () => {
+  const cluster = new Story();
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = OLDEST_PEER_VERSION;
+  cluster.start('a').accepts({ type: 'purge', upTo: 0, rootId: A });
 });
 
 /** Lets a task fail after a step with an `undo`, with an error that undoes nothing by itself. */

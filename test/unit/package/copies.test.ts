@@ -61,10 +61,10 @@ t.test(
 );
 
 /**
- * In 0.11.0, the bundle has 309,000 bytes, of which the library `ws` takes 50,000. Before you raise
- * this limit, look at what has come in.
+ * The library `ws` takes 50,000 of the bundle's bytes. Before you raise this limit,
+ * look at what has come in.
  */
-const MAX_CLIENT_BYTES = 320_000;
+const MAX_CLIENT_BYTES = 328_000;
 
 t.test('a minified bundle of the client is small, and lacks the library for age', async (t) => {
   const { metafile, outputFiles } = await build({

@@ -243,6 +243,7 @@ t.test(
     const replica = {
       leadership: null as object | null,
       leader: null,
+      state: { access: {} },
       monitor: { listFlags: () => [] },
       config: { clusterId: 'c', name: 'm1' },
       read: async () => {

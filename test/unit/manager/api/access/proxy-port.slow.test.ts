@@ -18,6 +18,7 @@ import { silentLogger } from '../../../../../src/shared/logger.js';
 import t from '../../../../support/exact-tap.js';
 import { startTlsCluster } from '../../../../support/manager/in-process-cluster.js';
 import { freePort } from '../../../../support/manager/process-helpers.js';
+import { startTlsProxy } from '../../../../support/manager/tls-proxy.js';
 import { waitUntil } from '../../../../support/wait.js';
 
 t.setTimeout(300_000);
@@ -52,10 +53,11 @@ t.test('the port for proxies', async (t) => {
   const { cluster, admin, adminToken, managerToken, closing, root } = await startTlsCluster(t, {
     electionTicks: '60',
   });
-  const listenProxy = `127.0.0.1:${await freePort()}`;
+  const port = await freePort();
+  const listenProxy = `127.0.0.1:${port}`;
   await cluster.stop(3);
   await cluster.start(3, { listenProxy });
-  const managers = [`http://${listenProxy}`];
+  const managers = [await startTlsProxy(t, port)];
 
   /** Sends a request such as `GET /readyz` as a proxy would, and returns 'ok' or the error code. */
   const ask = async (request: string, authorization?: string, body?: object): Promise<string> => {

@@ -1,0 +1,38 @@
+import { generateKeyPairSync } from 'node:crypto';
+import { once } from 'node:events';
+import { type AddressInfo, connect } from 'node:net';
+import { pipeline } from 'node:stream';
+import { createServer } from 'node:tls';
+import { createCa, issueCertificate } from '../../../src/manager/keys/certificates.js';
+import { systemRandom } from '../../../src/shared/random.js';
+import type { Test } from '../exact-tap.js';
+
+/**
+ * Starts a proxy that ends TLS in front of a port on loopback, and returns the proxy's address.
+ * A running process cannot add a system CA, so certificates are not checked until the test ends.
+ */
+export async function startTlsProxy(t: Test, port: number): Promise<string> {
+  const { publicKey, privateKey: key } = generateKeyPairSync('ec', {
+    namedCurve: 'P-256',
+    publicKeyEncoding: { type: 'spki', format: 'pem' },
+    privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+  });
+  const cert = issueCertificate(systemRandom, createCa(systemRandom, 'proxy', Date.now(), null), {
+    holder: { clusterId: 'proxy', kind: 'manager', name: 'proxy', token: '' },
+    publicKey,
+    hosts: ['127.0.0.1'],
+    nowMs: Date.now(),
+  });
+
+  const server = createServer({ cert, key }, (socket) =>
+    pipeline(socket, connect(port, '127.0.0.1'), socket, () => {}),
+  );
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  process.env['NODE_TLS_REJECT_UNAUTHORIZED'] = '0';
+  t.teardown(() => {
+    delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
+    server.close();
+  });
+
+  return `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+}

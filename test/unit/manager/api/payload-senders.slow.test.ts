@@ -134,10 +134,10 @@ t.test('each element of an array has its own input, of any size or of bytes', as
   t.equal((await submit('plain-each', { payloads: ['1', toPayload(TEXT)] })).existing, true);
   t.equal((await submit('plain-each', { payloads: ['2', toPayload(TEXT)] })).code, 'taskConflict');
 
-  // The inputs of an array share the limit of 1 MiB.
-  const payloads = Array(2).fill(toPayload(TEXT, { length: 600_000 }));
+  // The inputs of an array share the limit of 8 MiB.
+  const payloads = Array(16).fill(toPayload(TEXT, { length: 600_000 }));
   t.equal((await submit('large-each', { payloads })).code, 'bodyTooLarge');
-  const empty = await submit('empty-each', { payloads: Array(10_000).fill('') });
+  const empty = await submit('empty-each', { payloads: Array(60_000).fill('') });
   t.equal(empty.code, 'bodyTooLarge', 'their headers count');
 });
 

@@ -73,7 +73,7 @@ class OpenApiTests(unittest.TestCase):
         self.assertEqual(used - known - {"invalidPayload"}, set())
 
     def test_conclusive_codes_are_those_of_the_typescript_client(self):
-        source = (ROOT / "src/client/tasks/refused-repeat.ts").read_text()
+        source = (ROOT / "src/protocol/repeats.ts").read_text()
         [declaration] = re.findall(r"const CONCLUSIVE_CODES\b.*?\]\);", source, re.S)
         typescript_codes = set(re.findall(r"'(\w+)'", declaration))
 

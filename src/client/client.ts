@@ -50,6 +50,7 @@ import { checkJsonInput } from './tasks/check-input.js';
 import { Followers } from './tasks/log-polls.js';
 import { type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
 import { estimateBytes, withPayload } from './tasks/payloads.js';
+import { rerun } from './tasks/rerun.js';
 import { getSuccessor } from './tasks/shared-task.js';
 import { SubmitBatcher } from './tasks/submit-batcher.js';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.js';
@@ -490,8 +491,6 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    */
   async rerun(id: string, options: { readonly id?: string } = {}): Promise<SubmitResult> {
     checkOptions('rerun', options, { id: true });
-    // PERF: this needs the package uuid, which most commands would otherwise load for nothing.
-    const { rerun } = await import('./tasks/rerun.js');
     return rerun(this.caller, id, options.id);
   }
 

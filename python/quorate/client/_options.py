@@ -168,6 +168,8 @@ class TaskFilter(TypedDict, total=False):
     since: Instant
     until: Instant
     text: str
+    ignore_case: bool
+    has_group: bool
     fingerprint: str
     order: Literal["newest", "oldest"]
     consistency: Literal["linearizable", "stale"]

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { STEP_MOVED } from '../../../src/model/services/probation.js';
-import { UNDO_FAILED } from '../../../src/model/steps/undo.js';
+import { RESULTS_TOO_LARGE, UNDO_FAILED } from '../../../src/model/steps/undo.js';
 import { RECORD_LOST } from '../../../src/model/task.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
 import { CLI_CODES } from '../../../src/terminal/exit.js';
@@ -39,6 +39,7 @@ t.test('task-errors.md explains every error code of workers and the SDK', async 
   const expected = new Set([
     ...OUTCOMES,
     RECORD_LOST.code,
+    RESULTS_TOO_LARGE,
     STEP_MOVED,
     UNDO_FAILED,
     ...Object.values(ENDING_CODES),

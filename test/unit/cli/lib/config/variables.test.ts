@@ -5,7 +5,7 @@ import { DefinitionFile } from '../../../../../src/cli/lib/config/definition-fil
 import { ManifestSchema } from '../../../../../src/protocol/schemas/services.js';
 import t from '../../../../support/exact-tap.js';
 
-const folder = t.testdir({ 'a.conf': 'port ${ports.http}, ${S}, $$\n' });
+const folder = t.testdir();
 
 /**
  * Reads a file with these variables: S is set, E is empty, N holds a nested reference, and U is
@@ -171,6 +171,7 @@ t.test('references, parameters and the names of a matrix are left to the cluster
 });
 
 t.test('a source is read beside the file, as it is', async (t) => {
+  writeFileSync(join(folder, 'a.conf'), 'port ${ports.http}, ${S}, $$\n');
   t.same(
     readService([
       "files: [{ target: /a, source: './${U:-a}.conf' }, { target: /b, content: 1.0 }]",

@@ -1,6 +1,6 @@
 /** This build opens what a killed agent and a killed worker of each release have left behind. */
 import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, parse } from 'node:path';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
 import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.js';
@@ -31,13 +31,14 @@ for (const release of listReleased())
       const keyFile = join(folder, 'recovery-key');
       const recoveryKey = readFileSync(keyFile, 'utf8');
       for (const volume of SERVICE_VOLUMES) writeFileSync(toTextFile(folder, volume), 'lost');
-      // The pause keeps this build from making newer backups, which the restore would prefer.
-      await client.cluster.pause();
       await client.backups.setStore({ ...address, credentials, recoveryKey });
 
       const flags = ['--managers', dataDir, '--recovery-key-file', keyFile, '--yes'];
       for (const volume of SERVICE_VOLUMES) {
-        t.match(await cli(t, ['volumes', 'restore', volume, ...flags]), { code: 0 });
+        // This build soon makes a newer backup, which the restore would prefer.
+        const { Key } = objects.find(({ Key }: { Key: string }) => Key.includes(`/${volume}/`));
+        const args = ['volumes', 'restore', volume, '--backup', parse(Key).name, ...flags];
+        t.match(await cli(t, args), { code: 0 });
         t.match(readFileSync(toTextFile(folder, volume), 'utf8'), /^backed up$/m, volume);
       }
     });

@@ -90,10 +90,10 @@ export const SEARCH_WORDS = {
     'canary, canary deployment, blue green, service mesh, Consul, federation, multi region, GitOps, SSO, OIDC, LDAP, resource quota, CSI, CRD',
   'operations/backup': 'backup, snapshot, etcd snapshot, snapshot save, Velero',
   'operations/backup#recipes-for-databases': 'database backup, Postgres backup, MySQL backup',
-  'operations/dashboard': 'UI, web UI, GUI, Bull Board, Flower',
+  'operations/monitoring#the-dashboard': 'UI, web UI, GUI, Bull Board, Flower',
   'operations/setup#plan': 'high availability, HA, quorum, production',
   'operations/setup#ports-and-addresses': 'firewall, open ports',
-  'operations/events': 'audit log, event stream, kubectl get events',
+  'operations/monitoring#events': 'audit log, event stream, kubectl get events',
   'operations/install': 'install, installation, set up a cluster, bootstrap, kubeadm',
   'operations/maintenance#a-machine-does-not-join-or-is-often-lost': 'node not ready, node down',
   'operations/maintenance#adding-removing-or-replacing-a-manager':
@@ -103,11 +103,11 @@ export const SEARCH_WORDS = {
   'operations/maintenance#shut-down-or-uninstall': 'uninstall',
   'operations/maintenance#workers':
     'add a node, add a worker, add a machine, join a node, join a cluster, scale out, remove a node, delete a node, remove a worker, decommission a node, add a second node, add more nodes',
-  'operations/metrics': 'monitoring, observability, telemetry, Prometheus, Grafana',
+  'operations/monitoring': 'monitoring, observability, telemetry, Prometheus, Grafana',
   'operations/notifications': 'alerting, PagerDuty, Opsgenie, Slack',
   'operations/restore':
     'restore, disaster recovery, disaster, DR, data loss, snapshot restore, restore a backup',
-  'operations/runbook': 'troubleshooting, incident, on call',
+  'operations/alerts': 'troubleshooting, incident, on call',
   'operations/alerts#disksfull': 'out of disk space, no space left on device',
   'operations/alerts#noleader': 'lost quorum, quorum loss, outage recovery, peers.json',
   'operations/sizing': 'capacity planning, hardware requirements, system requirements',

@@ -99,7 +99,7 @@ export function missingIn(text: string, isExpected: (name: string) => boolean): 
   const documents = [
     RULES,
     DASHBOARD,
-    join(packageRoot(), 'docs/operations/metrics.md'),
+    join(packageRoot(), 'docs/operations/monitoring.md'),
     join(packageRoot(), 'docs/operations/alerts.md'),
   ].map((file) => readFileSync(file, 'utf8'));
 

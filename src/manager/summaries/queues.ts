@@ -96,7 +96,7 @@ const Tier = {
 /** A tier, and a weight within it. Higher ones come first. */
 type Rank = readonly [tier: number, weight: number];
 
-/** The rule of urgency (docs/operations/dashboard.md). */
+/** Ranks a queue by how urgently it needs attention. */
 function rankQueue(
   state: ClusterState,
   name: string,

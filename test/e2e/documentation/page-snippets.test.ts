@@ -111,13 +111,13 @@ t.test(
     t.equal(printed['docs/guides/logs.md'], 'output\noutput\n');
     t.equal(printed['docs/guides/streams.md'], 'succeeded []\n');
     t.equal(printed['docs/guides/workflows.md'], '/album.zip\n');
-    t.equal(printed['docs/operations/events.md'], 'task.succeeded\n');
+    t.equal(printed['docs/operations/monitoring.md'], 'task.succeeded\n');
     t.match((await cluster.cli('schedules')).stdout, /nightly/);
 
     // Each JSON block must have the same fields as the real response for its page.
     const responses: Record<string, string> = {
       'docs/guides/logs.md': await (await fetch(`${address}/v1/tasks/example/log`)).text(),
-      'docs/operations/events.md': (
+      'docs/operations/monitoring.md': (
         await cluster.cli('audit', '--task', 'example', '--limit', '1', '--json')
       ).stdout,
     };
@@ -136,7 +136,7 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
     // readme.long.ts and page-commands.test.ts run these.
     if (['README.md', 'docs/guides/workflows.md'].includes(page)) continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
-    if (page === 'docs/operations/metrics.md')
+    if (page === 'docs/operations/monitoring.md')
       promtool(t, ['check', 'config', '--syntax-only', file]);
     else if (/^machines:/m.test(text)) t.ok(readClusterFile(file, await listKnownSettings()), page);
     else if (/^(services|queues):/m.test(text)) {

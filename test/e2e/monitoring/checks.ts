@@ -55,7 +55,7 @@ export const listParts: ListParts = () => [
           'deploy/grafana',
           'test/integration/promql',
           'docs/guides/queues.md',
-          'docs/operations/metrics.md',
+          'docs/operations/monitoring.md',
           'docs/operations/alerts.md',
         ],
         command: runTests(['integration/promql/queries.long']),

@@ -291,12 +291,12 @@ situation('tasks succeed, then fail', THREE, async (cluster, recording) => {
   recording.neverFired();
   recording.shows({
     'Finished tasks per second': about(1),
-    'operations/metrics.md': about(1),
+    'operations/monitoring.md': about(1),
     'Requests per second by route': about(1),
     'Failures per second by handler': 0,
     'Wait and run time': [0.0001, 0.1],
     'Wait and run time #2': [0.9, 5],
-    'operations/metrics.md #3': [0.9, 2],
+    'operations/monitoring.md #3': [0.9, 2],
     'Run time by handler, median': [0.9, 2],
     'Run time by handler, p95': [0.9, 2],
     'Wait by queue, median': [0.0001, 0.1],
@@ -539,7 +539,7 @@ situation(
     recording.fires('critical serviceDegraded', 'critical serviceCrashLooping');
     recording.shows({
       'Instance failures per minute': [0.5, 2],
-      'operations/metrics.md #2': [5, 20],
+      'operations/monitoring.md #2': [5, 20],
     });
   },
 );

@@ -20,6 +20,10 @@
  * majority needs at least two digests, and the digests of learners decide nothing. The verifier
  * does not repair anything.
  *
+ * The digest leaves out the event log, which each manager trims by its own limits, and whatever
+ * exists only in memory. If a leader has copied a wrong state to a majority in snapshots, it is the
+ * manager with the right state that leaves service. That manager's database is kept.
+ *
  * Source: CockroachDB's consistency checker. Reasons: docs/decisions/state.md#the-state-digest.
  */
 

@@ -1,7 +1,7 @@
 import { StorageError } from '../../../storage/storage.js';
 import { TooOldError } from './too-old-error.js';
 
-/** The section of docs/operations/runbook.md that explains the recovery, by error code. */
+/** The section of docs/operations/alerts.md that explains the recovery, by error code. */
 const RUNBOOK_SECTIONS = {
   applyFailed: 'a-command-cannot-be-applied',
   stateEncodingFailed: 'the-state-cannot-be-written',
@@ -14,7 +14,7 @@ export class FatalError extends Error {
 
   /** `what` says what failed. It is logged, so it must not contain the data of a command. */
   constructor(code: FatalError['code'], what: string, cause: unknown) {
-    super(`${what}: ${String(cause)}. See docs/operations/runbook.md#${RUNBOOK_SECTIONS[code]}`, {
+    super(`${what}: ${String(cause)}. See docs/operations/alerts.md#${RUNBOOK_SECTIONS[code]}`, {
       cause,
     });
     this.name = 'FatalError';

@@ -2,9 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
-const RUNBOOK = ['alerts.md', 'runbook.md']
-  .map((page) => readFileSync(join(packageRoot(), 'docs/operations', page), 'utf8'))
-  .join('\n');
+const RUNBOOK = readFileSync(join(packageRoot(), 'docs/operations/alerts.md'), 'utf8');
 
 /**
  * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are

@@ -7,7 +7,14 @@ import { RecentDurations } from '../recent-durations.js';
 
 /**
  * The reasons why a manager campaigns, which say how it lost its last leader.
- * docs/operations/alerts.md explains each reason.
+ *
+ *   startup            It has found no leader since it started.
+ *   electionTimeout    The leader was connected but silent, so it stalled or packets were lost.
+ *   connectionLost     The leader was silent, and the connection to it was down.
+ *   connectionRefused  The leader's port was closed, so its process has ended.
+ *   transfer           The leader handed over the leadership.
+ *   higherTerm         Another manager began an election, which produced no leader.
+ *   steppedDown        This manager was itself the last leader.
  */
 export const CAMPAIGN_REASONS = [
   'startup',
@@ -27,6 +34,15 @@ export type CampaignReason = (typeof CAMPAIGN_REASONS)[number];
 const HANDOVER_REASONS = ['transfer', 'shutdown', 'removal', 'clockWrong', 'diskFull'] as const;
 export type HandoverReason = (typeof HANDOVER_REASONS)[number];
 
+/**
+ * The reasons why a manager stops leading. These are the involuntary ones:
+ *
+ *   quorumLost   It did not hear from a majority for a whole election timeout.
+ *   diskStalled  A write to its disk hung for 5 s or more.
+ *   higherTerm   The other managers held an election without it.
+ *   diverged     Its state differed from that of the majority.
+ *   fatalError   It failed, and has logged the error before.
+ */
 export const STEP_DOWN_REASONS = [
   ...HANDOVER_REASONS,
   'quorumLost',

@@ -1,11 +1,12 @@
 /**
- * The last tables of docs/operations/alerts.md, on virtual time. Each row here has the same name as
- * its row in that page, and the page's "after N minutes" is the time that the test asserts.
+ * Which outages a channel with the default settings announces, and how soon, on virtual time. The
+ * ordinary days look like outages, but must wake nobody.
  *
  * `submit(count)` submits tasks that hang until a story ends them. `skip` lets minutes pass, and
  * calls `everyMinute`. `requests` has the notifications that were sent.
  */
-import { readFileSync } from 'node:fs';
+import type { AlertCode } from '../../../../src/model/alert-kinds.js';
+import { must } from '../../../../src/model/util/invariant.js';
 import t from '../../../support/exact-tap.js';
 import { firstIdOf } from '../../../support/services/service-cluster.js';
 import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
@@ -14,12 +15,33 @@ t.setTimeout(600_000);
 
 type Story = (cluster: NotifyingCluster) => Promise<unknown>;
 
-/** The rows of the page's tables, by their first cell. */
-const ROWS = new Map(
-  [...readFileSync('docs/operations/alerts.md', 'utf8').matchAll(/^\| ([A-Z].*?) \|(.*)/gm)].map(
-    ([, name = '', rest = '']) => [name, rest],
-  ),
-);
+/** The alert that announces each outage, and the minutes from the outage to the message. */
+const MESSAGES: Record<string, readonly [code: AlertCode, minutes: number]> = {
+  'A worker dies': ['nodeLost', 1.5],
+  'A worker keeps crashing, and is restarted at once': ['nodeCrashLooping', 1.5],
+  'No worker is running': ['noNodeReady', 1.5],
+  'No worker has the handler': ['taskUnschedulable', 1.5],
+  'Services take all the room that a task needs': ['taskUnschedulable', 31.5],
+  'Handlers hang in every slot': ['queueStalled', 31.5],
+  'Handlers of another queue hang in every slot': ['queueStalled', 31.5],
+  'Hung handlers use up the concurrency of their queue': ['queueStalled', 31.5],
+  'The first task of an ordered group hangs': ['queueStalled', 31.5],
+  'Handlers in every slot ignore their timeout': ['queueStalled', 31.5],
+  'A worker is blocked before it has reported the start of its tasks': ['queueStalled', 32.5],
+  'Programs in every slot hang without using the CPU': ['queueStalled', 31.5],
+  'Nearly all attempts of a queue fail': ['queueFailing', 1.5],
+  'A group is halted at a failed task': ['groupHalted', 1.5],
+  'A queue is full': ['queueFull', 1.5],
+  'The run of a schedule hangs': ['scheduleFailing', 4.5],
+  'The disks of the managers are full': ['disksFull', 1.5],
+  'The container engine has stopped': ['engineSilent', 1.5],
+  'A service fails its health checks': ['serviceDegraded', 1.5],
+  'A deploy leaves a service without a healthy instance': ['serviceDegraded', 2.5],
+  'A deploy waits for its only instance, which is slow to stop': ['serviceDegraded', 2.5],
+  'Some instances fail their health checks while a migration runs': ['serviceDegraded', 2.5],
+  'The last node of a global service dies': ['serviceDegraded', 1.5],
+  'Nobody resumes a restored cluster': ['restoreNotResumed', 61.5],
+};
 
 async function deployWithSlowStop({ services }: NotifyingCluster, replicas: number) {
   const definition = { replicas, stopTimeout: '1h', update: { maxSurge: 0 } };
@@ -223,16 +245,16 @@ const ORDINARY_DAYS: Record<string, Story> = {
 
 for (const [name, story] of Object.entries(OUTAGES))
   t.test(name, async (t) => {
-    const [, code, minutes] = /`(\w+)` \| after ([\d.]+) minutes/.exec(ROWS.get(name) ?? '') ?? [];
+    const [code, minutes] = must(MESSAGES[name], 'every outage has a message');
 
     // Rare ticks make a long story cheap.
-    const isLong = Number(minutes) > 10;
+    const isLong = minutes > 10;
     const cluster = await NotifyingCluster.openWithWorker(isLong ? RARE_TICKS : {});
     await cluster.add('ops', { format: 'alertmanager' });
     await story(cluster);
 
-    // The message must come between 30 s before and 15 s after the documented time.
-    await cluster.skip(Number(minutes) - 0.5);
+    // The message must come between 30 s before and 15 s after that time.
+    await cluster.skip(minutes - 0.5);
     t.same(cluster.requests, [], 'no message comes early');
 
     await cluster.skip(0.75);
@@ -246,12 +268,8 @@ for (const [name, story] of Object.entries(ORDINARY_DAYS))
     await cluster.skip(35);
 
     t.same(cluster.requests, []);
-    t.ok(ROWS.has(name), 'the page has this row');
   });
 
-t.test('each row that promises a message has a story', async (t) => {
-  const promised = [...ROWS]
-    .filter(([, cells]) => cells.includes('| after '))
-    .map(([name]) => name);
-  t.same(promised, Object.keys(OUTAGES));
+t.test('each promised message has a story', async (t) => {
+  t.same(Object.keys(MESSAGES), Object.keys(OUTAGES));
 });

@@ -107,13 +107,17 @@ const SQLITE: RecipeCase = {
   expected: '5000\n7\nok',
 };
 
-const listKeyValueCases = (heading: string): RecipeCase[] =>
+/** Makes the change that the page describes for a server with an append-only file. */
+const withAppendOnlyFile = (recipe: string): string =>
+  recipe.replace('--dir,', "--appendonly, 'yes', --dir,").replace('dump.rdb', 'appendonly.aof');
+
+const listKeyValueCases = (title: string, adapt = (recipe: string) => recipe): RecipeCase[] =>
   ['valkey', 'redis'].map((server) => ({
-    heading,
-    title: `${heading}, on ${server}`,
+    heading: 'Valkey or Redis',
+    title: `${title}, on ${server}`,
     tool: `${server}-server`,
     edit: (recipe) =>
-      recipe
+      adapt(recipe)
         .replace('valkey-server,', `${server}-server, --bind, 127.0.0.1, --port, '\${ports.kv}',`)
         .replace('valkey-cli,', `${server}-cli, -p, '\${ports.kv}',`)
         .replace('valkey-cli --rdb', `${server}-cli -p \${ports.kv} --rdb`),
@@ -136,5 +140,5 @@ export const RECIPE_CASES: readonly RecipeCase[] = [
   MARIADB,
   SQLITE,
   ...listKeyValueCases('Valkey or Redis'),
-  ...listKeyValueCases('Valkey or Redis with an append-only file'),
+  ...listKeyValueCases('Valkey or Redis with an append-only file', withAppendOnlyFile),
 ];

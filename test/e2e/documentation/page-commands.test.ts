@@ -27,7 +27,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/installer/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
     /^docs\/operations\/install.md,/,
   'run by test/e2e/installer/restore.long.ts':
-    /^docs\/operations\/restore.md, (Run the restore|Before you resume|Rehearse with a drill):/,
+    /^docs\/operations\/restore.md, (Run the restore|Rehearse with a drill):/,
   'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
   'run by test/e2e/installer/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
@@ -44,7 +44,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/recovery/runbook.long.ts':
     /^docs\/operations\/alerts.md, (noLeader|managerSilent|stateDiverged|disksFull|queueLate):/,
   'run by test/e2e/recovery/way-back.test.ts':
-    /^docs\/operations\/runbook.md, (A command cannot be applied|A controller fails):/,
+    /^docs\/operations\/alerts.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
   'run by test/e2e/package/readme.long.ts':
@@ -154,7 +154,10 @@ t.test(
       /^made test\n(output\n){3}\S+Z output\n\{.*"output":"output\\n"/,
     );
     t.match(await page('docs/guides/schedules.md'), /Europe\/Berlin/);
-    t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
+    t.match(
+      await follow(terminal, 'docs/operations/monitoring.md', { heading: 'Over HTTP', replace }),
+      /"cursor".*^id: /ms,
+    );
     t.match(await page('docs/operations/alerts.md'), /example/);
 
     for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
@@ -171,7 +174,7 @@ t.test(
       /50 succeeded/,
     );
 
-    await page('docs/operations/dashboard.md');
+    await follow(terminal, 'docs/operations/monitoring.md', { heading: 'The dashboard' });
     t.equal(JSON.parse(await page('docs/guides/http-api.md')).result.output, 'hello\n');
     await page('docs/guides/handlers.md');
 
@@ -233,7 +236,8 @@ t.test(
     await untilManagers(3, /"role":"(leader|follower)"/g);
     t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
 
-    await follow(terminal, 'docs/operations/metrics.md', { replace: on(m1) });
+    for (const heading of ['Prometheus', 'Using your own Prometheus'])
+      await follow(terminal, 'docs/operations/monitoring.md', { heading, replace: on(m1) });
     const token = readFileSync(join(terminal.home, 'quorate-token'), 'utf8').trim();
     t.match(
       await terminal.run(
@@ -252,29 +256,30 @@ t.test(
     rmSync(join(terminal.home, m1.directory), { recursive: true });
     await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
-      only: /^quorate (restore|manager) /,
+      only: /--name m1/,
       replace: on(m1),
     });
     await waitFor('a leader', () => terminal.run('quorate status').catch(() => null));
     await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
-      only: /^quorate (status|resume)/,
+      only: /^quorate (login|status|tokens)/,
+      replace: on(m1),
     });
+    await follow(terminal, 'docs/operations/restore.md', { heading: 'Before you resume' });
 
     // m2 joins the restored cluster, which still has the task.
     await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
-      only: /^quorate join/,
+      only: /^quorate join|--name m2/,
       replace: on(m2),
     });
-    await follow(terminal, 'docs/operations/tls.md', { only: /--name m2/, replace: on(m2) });
     await untilManagers(2, /"role":/g);
     t.equal(await terminal.run('quorate logs kept'), 'hello\n');
   },
 );
 
 t.test(
-  'after docs/operations/stolen-disk.md no old credential works, and the tasks run',
+  'after the steps for a stolen disk no old credential works, and the tasks run',
   { skip },
   async (t) => {
     const [m1, m2] = await threePlaces();
@@ -286,7 +291,7 @@ t.test(
       '10.0.0.2:7101': getApi(m2),
     });
     const step = (heading: string, place = m1): Promise<string> =>
-      follow(terminal, 'docs/operations/stolen-disk.md', { heading, replace: on(place) });
+      follow(terminal, 'docs/operations/restore.md', { heading, replace: on(place) });
 
     await follow(terminal, 'docs/operations/tls.md', {
       only: /^quorate (init|login|tokens) |--name m1/,

@@ -2,17 +2,12 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import type { HandlerContext } from '../../../../src/protocol/handlers.js';
 
-export const SICK_NODE = 'worker-5';
-
-/** The worker of the sick node, which has that name in its arguments, takes longer for all work. */
-const SLOWDOWN = process.argv.includes(SICK_NODE) ? 5 : 1;
-
 export interface Work {
   readonly ms: number;
 }
 
 function work({ ms }: Work, { signal }: HandlerContext): Promise<void> {
-  return pause(SLOWDOWN * ms, undefined, { signal });
+  return pause(ms, undefined, { signal });
 }
 
 export default {

@@ -1,6 +1,6 @@
 /**
- * The cluster of a small shop, for the pictures that the demo cannot give: the demo is full of
- * problems from its start. The shop is busy and healthy until a caller breaks something.
+ * The cluster of a small shop, for the picture that the demo cannot give: the demo is full of
+ * problems from its start. The shop is busy and healthy.
  */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -13,12 +13,11 @@ import type { Test } from '../../../support/exact-tap.js';
 import { LocalCluster } from '../../../support/local-cluster.js';
 import { waitFor } from '../../../support/wait.js';
 import { createAlice, openLoggedIn } from '../demo.js';
-import { SICK_NODE, type Work } from './handlers.js';
+import type { Work } from './handlers.js';
 
 const ROUND_MS = 1000;
 /** The load rises and falls once in this many rounds, so that the charts are not flat. */
 const ROUNDS_PER_WAVE = 400;
-const CRASHES_FOR_ALERT = 3;
 
 interface Load {
   readonly queue: string;
@@ -41,10 +40,6 @@ const LOADS: readonly Load[] = [
 export interface Shop {
   /** Opens a path such as `/nodes` as a reader, whose tables are not crowded by buttons. */
   open(path: string): Promise<Page>;
-  /** Deploys a good release, and then a release that crashes and is taken back. */
-  deployTwice(): Promise<void>;
-  /** Adds `SICK_NODE`, and waits until it is marked as crashing and as slow. */
-  addSickNode(): Promise<void>;
 }
 
 export async function startShop(t: Test, browser: Browser): Promise<Shop> {
@@ -77,23 +72,14 @@ export async function startShop(t: Test, browser: Browser): Promise<Shop> {
   return {
     open: (path) =>
       openLoggedIn(t, browser, { address: local.addressOf(1), as: 'read', token }, path),
-    async deployTwice() {
-      await deploy(client, '5.2.0');
-      await deploy(client, '5.3.0', { NEW_PAYMENTS: 'on' });
-    },
-    addSickNode: () => addSickNode(client, local),
   };
 }
 
 /** Waits until the deployment has ended, whether it has succeeded or failed. */
-async function deploy(
-  client: QuorateClient,
-  release: string,
-  webEnv: Record<string, string> = {},
-): Promise<void> {
+async function deploy(client: QuorateClient, release: string): Promise<void> {
   await client.apply({
     name: 'shop',
-    services: { web: service(release, webEnv), api: service(release) },
+    services: { web: service(release), api: service(release) },
   });
   await waitFor(`the deployment of ${release} to end`, async () => {
     const [latest] = await client.applications.listDeployments('shop');
@@ -122,18 +108,4 @@ function createTask({ queue, handler, usualMs, delay }: Load): TaskRequest {
     placement: 'spread',
     ...(delay !== undefined && { delay }),
   };
-}
-
-async function addSickNode(client: QuorateClient, local: LocalCluster): Promise<void> {
-  for (let crashes = 0; crashes < CRASHES_FOR_ALERT; crashes++) {
-    const worker = local.startWorker(SICK_NODE);
-    await worker.ready;
-    await local.kill(worker);
-  }
-  await local.startWorker(SICK_NODE).ready;
-
-  await waitFor(`${SICK_NODE} to be crashing and slow`, async () => {
-    const { crashes, slowHandlers = [] } = await client.nodes.get(SICK_NODE);
-    return crashes?.isLooping === true && slowHandlers.length >= 2;
-  });
 }

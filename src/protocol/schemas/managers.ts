@@ -85,7 +85,7 @@ export const OkToStopResponseSchema = Type.Object({
   reason: Nullable(Type.String()),
 });
 
-/** A comparison of the managers' state at one revision (docs/operations/verify.md). */
+/** A comparison of the managers' state at one revision (see manager/replica/verifier.ts). */
 export const VerificationSchema = Type.Object({
   revision: Type.Integer(),
   /** False while a manager is `pending`. The outcome can change until then. */

@@ -11,6 +11,7 @@ export const SEARCH_WORDS = {
     'manifest, Helm, Helm chart, Kustomize, stack, job spec, job file, HCL, task group, kubectl apply, nomad job run, nomad job plan',
   'guides/attempts#configure-retries':
     'retry, retries, retry policy, exponential backoff, backoffLimit, reschedule',
+  'guides/attempts#exclusive-tasks': 'singleton, mutex, distributed lock',
   'guides/attempts#failing-without-a-retry-or-retrying-later':
     'UnrecoverableError, DelayedError, moveToDelayed',
   'guides/attempts#stalled-or-stuck-tasks':
@@ -27,11 +28,10 @@ export const SEARCH_WORDS = {
   'guides/deploying#rollback': 'rollback, rollout undo, revert, auto_revert',
   'guides/deploying#zero-downtime-deploys':
     'rolling update, rolling deploy, rollout, update strategy, update stanza',
-  'guides/exclusive': 'singleton, mutex, distributed lock',
   'guides/exec':
     'kubectl exec, docker exec, alloc exec, nomad alloc exec, shell into a container',
   'guides/from-bullmq': 'Bull, BullMQ, Redis, migrate from BullMQ',
-  'guides/handlers#choosing-the-number-of-slots': 'worker concurrency',
+  'guides/handlers#starting-a-worker': 'worker concurrency',
   'guides/handlers#reporting-progress': 'updateProgress, job progress',
   'guides/handlers#submitting-and-awaiting':
     'wait for a result, job result, return value, waitUntilFinished',
@@ -45,12 +45,13 @@ export const SEARCH_WORDS = {
     'dead letter queue, DLQ, failed jobs, redrive, retry failed jobs',
   'guides/networks': 'service discovery, DNS, ClusterIP, network policy, CNI',
   'guides/queues#autoscaling': 'KEDA, autoscaler',
-  'guides/queues#limits': 'concurrency, global concurrency, concurrency limit, backpressure',
+  'guides/queues#settings': 'concurrency, global concurrency, concurrency limit, backpressure',
   'guides/queues#pausing-emptying-and-deleting':
     'pause a queue, drain a queue, obliterate, purge',
   'guides/queues#rate-limits': 'rate limit, rate limiter, limiter',
-  'guides/retention':
+  'guides/managing-tasks#retention':
     'removeOnComplete, removeOnFail, ttlSecondsAfterFinished, garbage collection, clean up old jobs',
+  'guides/sagas': 'saga, compensation, compensating transaction',
   'guides/schedules':
     'cron, cron job, crontab, periodic, periodic job, repeatable job, recurring job, scheduled job, job scheduler, Celery beat, time zone, timezone',
   'guides/placement#choose-nodes':

@@ -22,7 +22,7 @@ import { NO_NGINX, startModelApi, startNginx, Visitor } from './chat-site.js';
 
 t.setTimeout(900_000);
 
-const GUIDES = ['docs/guides/streams.md', 'docs/guides/ai-agents.md'];
+const GUIDE = 'docs/guides/streams.md';
 /** The text of the example's scripted model: one line for each of its three calls. */
 const LINES = [
   'Let me look at your order.',
@@ -114,7 +114,7 @@ t.test('the example can be installed, and its types are right', { skip }, async 
   await run('npm', 'install', '--ignore-scripts');
 
   // The example's tsconfig.json has the DOM's types, with which the guides must compile too.
-  const blocks = BLOCKS.filter(({ page, language }) => GUIDES.includes(page) && language === 'ts');
+  const blocks = BLOCKS.filter(({ page, language }) => page === GUIDE && language === 'ts');
   for (const [index, { text }] of blocks.entries()) {
     const name = text.includes('function sendStream') ? 'guide.ts' : `block-${index}.ts`;
     writeFileSync(join(project, name), `${BLOCK_PRELUDE}\n${text}`);
@@ -137,9 +137,7 @@ t.test('a chat behind nginx', { skip: skip || NO_NGINX, timeout: 600_000 }, asyn
     startServer(t, { PORT: String(port), MODEL: 'model', MODEL_URL: model.url });
   let server = await startChat();
 
-  const guideBlock = BLOCKS.find(
-    ({ page, text }) => page === GUIDES[1] && text.includes('proxy_pass'),
-  );
+  const guideBlock = BLOCKS.find(({ page, text }) => page === GUIDE && text.includes('proxy_pass'));
   const location = guideBlock?.text.replace(':3000', `:${port}`);
   const url = await startNginx(t, `${location} location /silent { proxy_pass ${model.url}; }`);
   // With HTTP/1.0, nginx cannot tell a killed server from the end of a response.

@@ -61,7 +61,6 @@ export const listParts: ListParts = () => [
     tier: 'gate',
     guards: [
       'examples/ai-agent',
-      'docs/guides/ai-agents.md',
       'docs/guides/streams.md',
       'src/client/stream.ts',
       'src/cli/lib/tasks/print-stream.ts',

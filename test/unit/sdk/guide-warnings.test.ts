@@ -79,3 +79,32 @@ for (const [method, expected] of Object.entries(UNDOING_ORDERS)) {
     t.same(effects, expected);
   });
 }
+
+t.test('a child finds its parent through the workflow of its siblings', async (t) => {
+  const { cluster, client } = await start(t, {
+    parent: (_, { runChildren }) => runChildren('children', [{ name: 'child', input: null }]),
+    async child(_, { workflowId }): Promise<unknown> {
+      return (await client.getTask(workflowId ?? '')).parentId;
+    },
+  });
+
+  await client.submit('parent', null, { id: 'order-17' });
+  await cluster.advance('10s');
+
+  t.same((await client.getTask('order-17')).result?.value, ['order-17']);
+});
+
+t.test('the counts of a queue reach 0 only when its last task has finished', async (t) => {
+  const { cluster, client } = await start(t, { mail: (_, { sleep }) => sleep('pause', '1m') });
+  async function countUnfinished(): Promise<number> {
+    const { pending, assigned, running } = (await client.queues.get('mail')).counts;
+    return pending + assigned + running;
+  }
+
+  await client.submit('mail', null, { delay: '1m' });
+  t.equal(await countUnfinished(), 1, 'the task is delayed');
+  await cluster.advance('90s');
+  t.equal(await countUnfinished(), 1, 'the task is suspended');
+  await cluster.advance('1m');
+  t.equal(await countUnfinished(), 0);
+});

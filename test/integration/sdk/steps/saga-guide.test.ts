@@ -1,4 +1,4 @@
-/** Runs the sagas of docs/guides/steps.md as they are printed, against a shop that has outages. */
+/** Runs the sagas of docs/guides/sagas.md as they are printed, against a shop that has outages. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
@@ -9,7 +9,7 @@ import { packageRoot } from '../../../support/package-root.js';
 
 /** The handlers of all examples that call the shop. The first example defines `call` for the others. */
 function loadHandlers(fetch: Shop['fetch']): Handlers {
-  const guide = readFileSync(join(packageRoot(), 'docs/guides/steps.md'), 'utf8');
+  const guide = readFileSync(join(packageRoot(), 'docs/guides/sagas.md'), 'utf8');
   const examples = [...guide.matchAll(/```ts\n([\s\S]*?)```/g)]
     .flatMap(([, text = '']) => (text.includes('function call(') ? text : []))
     .map((text) =>

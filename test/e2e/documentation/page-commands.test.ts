@@ -143,6 +143,8 @@ t.test(
       '/etc/quorate/secrets': 'secrets',
       // The task of docs/guides/tasks.md needs devices and secrets on the same worker.
       'worker --device': 'worker --secrets secrets --device',
+      // The stand-in for train.py prints its secret, and a masked stdout would give the exit code 74.
+      '-- python3 train.py': '--as-log -- python3 train.py',
       'handlers.js': `'${join(import.meta.dirname, '../../../src/cli/lib/sample-handlers.js')}'`,
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });

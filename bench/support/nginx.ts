@@ -4,7 +4,7 @@ import { packageRoot } from '../../test/support/package-root.js';
 import { type Started, start } from '../../test/support/processes.js';
 
 /**
- * Starts one process of nginx with the block of docs/operations/hosting.md, without TLS, and with
+ * Starts one process of nginx with the block of docs/operations/setup.md, without TLS, and with
  * Debian's 768 connections. `accessLog` is a file in `directory`, or `off`.
  */
 export function startNginx(
@@ -13,7 +13,7 @@ export function startNginx(
   upstreams: readonly number[],
   accessLog = 'off',
 ): Started {
-  const guide = readFileSync(join(packageRoot(), 'docs/operations/hosting.md'), 'utf8');
+  const guide = readFileSync(join(packageRoot(), 'docs/operations/setup.md'), 'utf8');
   const block = (/# nginx\.conf[^`]+/.exec(guide)?.[0] ?? '')
     .replace('443 ssl', `127.0.0.1:${port}`)
     .replace(/ssl_.*/g, '')

@@ -7,7 +7,7 @@ export const SEARCH_WORDS = {
   'concepts': 'glossary, terminology, architecture',
   'concepts#tasks-and-attempts': 'pod, allocation, alloc, job states, job lifecycle',
   'concepts#the-processes': 'control plane, master, kubelet, Nomad server, Nomad client',
-  'guides/applications':
+  'guides/services#applications':
     'manifest, Helm, Helm chart, Kustomize, stack, job spec, job file, HCL, task group, kubectl apply, nomad job run, nomad job plan',
   'guides/attempts#configure-retries':
     'retry, retries, retry policy, exponential backoff, backoffLimit, reschedule',
@@ -28,7 +28,7 @@ export const SEARCH_WORDS = {
   'guides/deploying#rollback': 'rollback, rollout undo, revert, auto_revert',
   'guides/deploying#zero-downtime-deploys':
     'rolling update, rolling deploy, rollout, update strategy, update stanza',
-  'guides/exec':
+  'guides/services#run-a-command-in-an-instance':
     'kubectl exec, docker exec, alloc exec, nomad alloc exec, shell into a container',
   'guides/from-bullmq': 'Bull, BullMQ, Redis, migrate from BullMQ',
   'guides/handlers#starting-a-worker': 'worker concurrency',
@@ -36,7 +36,7 @@ export const SEARCH_WORDS = {
   'guides/handlers#submitting-and-awaiting':
     'wait for a result, job result, return value, waitUntilFinished',
   'guides/handlers#threads': 'sandboxed processor, worker threads, CPU bound',
-  'guides/load-balancing':
+  'guides/networks#load-balancing':
     'ingress, ingress controller, reverse proxy, load balancer, cert-manager, SSL, expose a service',
   'guides/logs': 'kubectl logs, alloc logs, nomad alloc logs, job logs, tail logs',
   'guides/managing-tasks#change-or-cancel':
@@ -64,13 +64,13 @@ export const SEARCH_WORDS = {
   'guides/services': 'ReplicaSet, service job, long running',
   'guides/services#choosing-nodes':
     'anti-affinity, topology spread, distinct_hosts, DaemonSet, system job, global service, run on every node',
-  'guides/services#does-my-service-leak-memory': 'kubectl top, memory leak',
+  'guides/services#troubleshoot': 'kubectl top, memory leak',
   'guides/services#environment-variables-secrets-and-config-files':
     'ConfigMap, template, env vars, environment variables',
   'guides/services#health-checks':
     'health check, probe, liveness, readiness, liveness probe, livenessProbe, readiness probe, readinessProbe, startup probe',
   'guides/services#ports': 'NodePort, hostPort, port mapping, dynamic port',
-  'guides/services#restarts-and-extra-instances': 'CrashLoopBackOff, crash loop, restart policy',
+  'guides/services#restarts': 'CrashLoopBackOff, crash loop, restart policy',
   'guides/services#scale':
     'replicas, scale a service, kubectl scale, HPA, horizontal pod autoscaler',
   'guides/steps': 'durable execution, durable functions, Temporal, Inngest',
@@ -112,7 +112,7 @@ export const SEARCH_WORDS = {
   'operations/alerts#disksfull': 'out of disk space, no space left on device',
   'operations/alerts#noleader': 'lost quorum, quorum loss, outage recovery, peers.json',
   'operations/sizing': 'capacity planning, hardware requirements, system requirements',
-  'operations/teams': 'namespace, multi-tenancy',
+  'operations/tls#teams': 'namespace, multi-tenancy',
   'operations/tls#tokens':
     'RBAC, ACL, roles, permissions, authentication, authorization, API key, service account',
   'operations/upgrade': 'upgrade, rolling upgrade, version skew',

@@ -1,6 +1,6 @@
 /*
- * The records of deployments (docs/reference/deployment-rules.md). Suppose that one `apply` changes
- * the web server, the worker and a schedule of the application `shop`:
+ * The records and rules of deployments. Suppose that one `apply` changes the web server, the worker
+ * and a schedule of the application `shop`:
  *
  * 1. The two services get their new versions, and roll them out. The deployment's plan remembers
  *    what each service ran before, and holds the new schedule, which is not stored yet.
@@ -14,6 +14,78 @@
  *   progressing -> superseded    a later deployment has taken over the plan
  *   rollingBack -> failed        the services have returned, as far as they can
  *   failed      -> succeeded     the services of a first deployment have started after all
+ *
+ * Tests and comments cite the rules of deployments by number. A *migration* is the `beforeRollout`
+ * of a service. A *single writer* is a service that has a volume or mount to itself, such as a
+ * database. These are the principles:
+ *
+ * [1] Migrations run first. No changed service starts its new version until all migrations of the
+ *     file have succeeded. That wait counts towards no deadline.
+ * [3, 6] Schedules and removals come last. A changed schedule takes effect, and `--prune` removes a
+ *     service, when the deployment has succeeded.
+ * [4, 8] Settings apply at once. Queues, backup policies, registry logins and `singleNode` are
+ *     never taken back. A file that changes no service or schedule makes no deployment.
+ * [9, 30] A failure takes all services back, even those whose rollouts were complete. The same is
+ *     true for a rollback that fails. No volume is deleted, and no migration is undone.
+ * [10, 26] A single writer never goes back once its new code may have run, because the old code
+ *     might not understand the data. Likewise, a removed single writer returns only if a deployment
+ *     has pruned it, and no other code has written its data since.
+ * [11, 20, 25] Secrets, scaling and pauses stay. A service that goes back in a rollback, or because
+ *     another service has failed, keeps the values of the secrets with which it is serving. Scaling
+ *     or restarting a service does not disturb a deployment.
+ * [16, 17, 27] The later file wins at once, and so does a rollback, which then returns to the last
+ *     successful deployment. The earlier deployment is `superseded`, and its waiting schedules and
+ *     removals are dropped. If the later deployment fails, the services go back to what ran before
+ *     both, unless the earlier deployment was a rollback. If you apply the same file again, its
+ *     deployment simply continues.
+ * [24] A rollback deploys an earlier state of the services and schedules, including what has been
+ *     added or pruned since. No migration runs. A second rollback goes back one more deployment.
+ *
+ * These cases do not follow from the principles:
+ *
+ * [2] If a migration needs a service, or the file scales a service to 0: a needed service does not
+ *     wait for the migrations of other services. A service that is scaled to 0 stops its instances
+ *     at once.
+ * [5] If `--prune` removes a schedule: the schedule starts no run during the deployment, and is
+ *     removed when the deployment has succeeded. After a failure, the schedule continues, and its
+ *     `catchUp` decides about the runs that it has missed.
+ * [7] If a pruned service is `exclusive`, or has a static port, data or room that a changed service
+ *     needs: the pruned service stops when the changed service is ready to start. After a failure,
+ *     the pruned service returns. If a pruned program and a new program both have `maxSurge: 0` and
+ *     no `ports`, they are assumed to need the same port.
+ * [12] If the failed deployment has added a service: the new service is removed, and the deployment
+ *     keeps the last output of the instance that failed. A new single writer that may have run
+ *     stays, unless a pruned service has to return, which might need its port or room.
+ * [13] If the first deployment of an application fails: there is nothing to go back to, so the
+ *     services stay, and the cluster keeps starting them. If they all become healthy, the
+ *     deployment succeeds after all, and its schedules begin.
+ * [14] If a service was already broken, and the file does not change it: that service neither
+ *     delays nor fails the deployment, except through a `dependsOn` or a migration that it has yet
+ *     to run. If its last rollout has failed, that rollout is tried again, and `apply` exits with 1
+ *     if it fails again. If you repeat a failed deployment, the service that was at fault counts as
+ *     changed.
+ * [15] If an old version does not start again: the deployment ends as `failed` all the same. The
+ *     cluster keeps trying, and stops the newer instances only as far as `update` allows.
+ * [18] If the later file lacks a service that is still being rolled out: the later deployment does
+ *     not wait for that service.
+ * [19] If the later file has no services, and prunes none: its schedules take effect at once,
+ *     outside of any deployment. The deployment in progress continues.
+ * [21] If you roll back or remove a service that the deployment changes: the deployment fails. That
+ *     service stays as you have left it, and the other services go back.
+ * [22] If you delete a secret or a volume that the deployment needs in order to finish or to go
+ *     back: the deletion is refused until the deployment has ended.
+ * [23] If you remove the application: everything is removed at once, including the history of
+ *     deployments.
+ * [28] If the latest `apply` has failed: the application has already gone back, so the rollback is
+ *     refused. To go further back, name a deployment with `--to`.
+ * [29] If the old definitions use a secret or a volume that you have deleted: the rollback is
+ *     refused, and nothing changes. The error says how to create what is missing.
+ * [31] If an old schedule was to run once, at a time that has passed: that schedule is not
+ *     restored, so that its task does not run twice.
+ * [32] If the file has no `name`: each service is rolled out and rolled back on its own, and waits
+ *     only for its `dependsOn`. Schedules and removals take effect at once.
+ * [33] If the application has services or schedules, but no recorded deployment: a rollout that is
+ *     under way ends on its own. The next `apply` is a deployment, which you can roll back.
  */
 
 import type { NodeId, Revision, ScheduleId } from './ids.js';

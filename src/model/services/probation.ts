@@ -16,9 +16,47 @@
  * A `stepMismatch` is no matter of chance, and is never a strike. If the task then continues on v1,
  * the mismatch is *confirmed*. Two such tasks fail the rollout, even after a pass.
  *
+ * Tests and comments cite the rules by number. A run *succeeds* if it completes or reaches a wait.
+ * It *fails* if the handler or a step throws or times out. Workers of other services are ignored,
+ * and a rollback is not judged.
+ *
+ * [1] The versions share the tasks of each handler at random, and the new version gets the first
+ *     task. Tasks that have woken from a wait are judged separately from new tasks.
+ * [2] A failure on the new version is a *strike* if the latest task on the old version has
+ *     succeeded at its first attempt. Retries there are ignored. Each such success allows one
+ *     strike, and up to three can be saved. A `RetryAfterError` is no failure.
+ * [3] Three successes since the latest strike pass the handler. Six strikes since the new version's
+ *     latest success fail the rollout. Strikes within `update.warmUp` (30 s by default) of the
+ *     first failure do not count towards the six. Until the first result, and after a
+ *     `stepMismatch`, a woken task counts as a success only if it began on the old version. A
+ *     `stepMismatch` is no strike. Two tasks that mismatch on the new version, and then continue on
+ *     the old version, fail the rollout, even after a pass. After a pass, workflows from before the
+ *     rollout prefer the new version, to reveal mismatches.
+ * [4] After a failure, the new version gets one task of the handler at a time while the rollout
+ *     waits. Each failure also pauses those tasks, for 5 s during the warm-up and for 1 s later.
+ * [5] Retries go to the new version until the handler has failed there, and then to the old
+ *     version. A failing step moves in the same direction after its second try, or before its last.
+ *     A task with `maxAttempts: 1` stays on the old version for `warmUp` after the first new worker
+ *     has registered, and while the rollout waits. No task gets an additional attempt, but a
+ *     `stepMismatch` or a rejected input does not use one up.
+ * [6] An old version that has failed three tasks and completed none is broken. Retries and tasks
+ *     with one attempt then go to the new version, and the rollout does not wait.
+ * [7] Once the new version has had a task, no old instance stops until that handler has succeeded
+ *     there. After a strike, the handler must pass. If no result comes, the rollout continues
+ *     `warmUp` after the first new worker has registered. After failures, it continues 60 s after
+ *     the first failure or the latest strike or mismatch, and at the latest 270 s after the
+ *     warm-up. `apply` then warns about any strike. A task that mismatches on both versions ends
+ *     the wait for its mismatch. These waits do not count towards `progressDeadline`.
+ * [8] A version that has failed or was superseded gets no retry, no task with one attempt, and no
+ *     task of a handler that has failed there, unless that handler has passed.
+ *
+ * A task waits for the old version only while an old worker could run it, and it delays the tasks
+ * behind it while the old workers are full. If the new workers are full, their tasks go to the old
+ * version.
+ *
  * This file has the record and all rules about evidence. cluster/commands/services/probation.ts
  * feeds the record, and cluster/queries/services/probation.ts derives from the record where a task
- * may run. Rules: docs/reference/probation-rules.md. Reasons: docs/decisions/probation.md.
+ * may run. Reasons: docs/decisions/probation.md.
  */
 
 import type { Epoch, TaskId } from '../ids.js';

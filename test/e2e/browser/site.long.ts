@@ -28,7 +28,7 @@ const SEARCHES = {
   retry: 'guides/attempts',
   backup: 'operations/backup',
   cron: 'guides/schedules',
-  Traefik: 'guides/load-balancing',
+  Traefik: 'guides/networks',
 };
 /** What people type, and the place that the first result must lead to. */
 const FIRST_RESULTS = {

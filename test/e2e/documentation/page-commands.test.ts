@@ -28,10 +28,10 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/operations\/install.md,/,
   'run by test/e2e/installer/restore.long.ts':
     /^docs\/operations\/restore.md, (Run the restore|Rehearse with a drill):/,
-  'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
-  'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
+  'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/setup.md, Behind one URL:/,
+  'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/networks.md,/,
   'run by test/e2e/installer/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
-    /^docs\/(guides\/first-deployment.md,|operations\/setup.md, Setting up machines:)/,
+    /^docs\/guides\/first-deployment.md,/,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/backups/guide.long.ts':
     /^docs\/operations\/(backup|restore).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,

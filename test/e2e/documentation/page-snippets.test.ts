@@ -23,9 +23,7 @@ t.setTimeout(600_000);
 
 /** The blocks in these languages, except those of pages that have tests of their own. */
 const blocksIn = (...languages: string[]): Block[] =>
-  BLOCKS.filter(({ language, page }) => languages.includes(language) && !isStackPage(page))
-    // hosting.long.ts runs those of this page.
-    .filter(({ page }) => page !== 'docs/operations/hosting.md');
+  BLOCKS.filter(({ language, page }) => languages.includes(language) && !isStackPage(page));
 
 /** Defines the names that fragments take for granted, and runs one fragment. */
 const RUNNER = `

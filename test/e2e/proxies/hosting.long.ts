@@ -1,5 +1,5 @@
 /**
- * Follows docs/operations/hosting.md with a real nginx and a real Traefik. The users are in a
+ * Follows docs/operations/setup.md#behind-one-url with a real nginx and a real Traefik. The users are in a
  * network namespace of their own, from which only the proxy can be reached.
  */
 
@@ -21,8 +21,12 @@ import { openBrowser } from '../browser/browser.js';
 
 t.setTimeout(0);
 
+import { SERVERLESS_FUNCTION, TRAEFIK_ROUTES } from './hosting-files.js';
+
 const ADDRESS = 'https://jobs.example';
-const PAGE = BLOCKS.filter(({ page }) => page === 'docs/operations/hosting.md');
+const PAGE = BLOCKS.filter(
+  ({ page, heading }) => page === 'docs/operations/setup.md' && heading === 'Behind one URL',
+);
 const getBlock = (start: string): string =>
   PAGE.find(({ text }) => text.startsWith(start))?.text ?? '';
 const sh = (script: string, cwd?: string): string =>
@@ -93,7 +97,7 @@ async function startProxy(t: Test, site: Site, kind: 'nginx' | 'traefik', manage
     text
       .replaceAll('/etc/ssl', site.folder)
       .replace(/10\.0\.0\.(\d):8080/g, (_, id) => `127.0.0.1:${8080 + Math.min(id, managers)}`);
-  writeFileSync(join(folder, 'dynamic.yml'), adapt(getBlock('# dynamic.yml')));
+  writeFileSync(join(folder, 'dynamic.yml'), adapt(TRAEFIK_ROUTES));
   writeFileSync(
     join(folder, 'nginx.conf'),
     `daemon off; user root; pid pid; worker_shutdown_timeout 100ms; events {}
@@ -133,7 +137,7 @@ function openTerminal(t: Test, { inside }: Site): Terminal {
   linkPackage(terminal.home);
   writeFileSync(
     join(terminal.home, 'function.mjs'),
-    `${getBlock('// function.mjs')}console.log((await handler({ orderId: 7 })).id);`,
+    `${SERVERLESS_FUNCTION}console.log((await handler({ orderId: 7 })).id);`,
   );
   return terminal;
 }

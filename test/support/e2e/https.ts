@@ -23,7 +23,7 @@ import { temporary } from './cluster.js';
 import { BLOCKS, Terminal } from './pages.js';
 import { NO_TRAEFIK, TRAEFIK_FILE } from './traefik.js';
 
-const GUIDE = 'docs/guides/load-balancing.md';
+const GUIDE = 'docs/guides/networks.md';
 
 const lacks = (program: string): string | false =>
   spawnSync(program, ['--help']).error !== undefined &&

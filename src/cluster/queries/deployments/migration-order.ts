@@ -1,9 +1,12 @@
 /*
  * Decides which services of a deployment must not wait for its migrations. Suppose that a file adds
  * a database, and gives the web server a migration. If the database waited for that migration, the
- * file could never be deployed. The file has to say so, with `dependsOn` or a reference
- * (docs/reference/deployment-rules.md#what-a-migration-needs). If a migration hangs or fails, the
- * user is told which services were waiting for it.
+ * file could never be deployed. The file has to say so, with `dependsOn` or a reference. If a
+ * migration hangs or fails, the user is told which services were waiting for it.
+ *
+ * A migration also needs everything that those services need in turn, and a service whose update
+ * frees the port, data or room without which the migration could not begin. In a first deployment,
+ * no service waits for the migration of another service, unless `dependsOn` says so.
  */
 
 import type { FormerService } from '../../../model/deployment.js';

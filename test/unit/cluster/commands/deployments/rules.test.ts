@@ -1,5 +1,5 @@
 /**
- * The rules of docs/reference/deployment-rules.md, in the order of their numbers. Each title begins
+ * The rules of src/model/deployment.ts, in the order of their numbers. Each title begins
  * with that number. The files integration/deployments/edges-*.test.ts have the rare cases.
  */
 
@@ -570,9 +570,9 @@ t.test('33: a rollout from before the first deployment ends on its own', async (
   t.same(shop.running(), { ...allAt('v2'), web: 'v1' });
 });
 
-t.test('each rule of the page has a test in this file', async (t) => {
+t.test('each rule has a test in this file', async (t) => {
   const read = (path: string) => readFileSync(join(packageRoot(), path), 'utf8');
-  // The row of a principle has several numbers, as in `| 3, 6 |`.
+  // A principle has several numbers, as in `[3, 6]`.
   const listNumbers = (text: string, pattern: RegExp) =>
     new Set(
       [...text.matchAll(pattern)]
@@ -586,6 +586,6 @@ t.test('each rule of the page has a test in this file', async (t) => {
         /t\.test\(\s*['`](\d+): /g,
       ),
     ],
-    [...listNumbers(read('docs/reference/deployment-rules.md'), /^\| (\d[\d, ]*) \|/gm)],
+    [...listNumbers(read('src/model/deployment.ts'), /^ \* \[(\d[\d, ]*)\] /gm)],
   );
 });

@@ -1,5 +1,5 @@
 /**
- * docs/reference/probation-rules.md stays short, and each of its rules has a test in
+ * The rules at the top of src/model/services/probation.ts stay short, and each has a test in
  * probation.test.ts.
  */
 
@@ -11,17 +11,17 @@ const MAX_WORDS = 850;
 
 const read = (path: string): string =>
   readFileSync(join(import.meta.dirname, '../../../../../..', path), 'utf8');
-const page = read('docs/reference/probation-rules.md');
+const [header = ''] = read('src/model/services/probation.ts').split('*/');
 
 t.test('the rules fit on a short page', async (t) => {
-  const words = page.split(/\s+/).filter((word) => /\w/.test(word));
-  t.ok(words.length <= MAX_WORDS, `the page has ${words.length} words`);
+  const words = header.split(/\s+/).filter((word) => /\w/.test(word));
+  t.ok(words.length <= MAX_WORDS, `the comment has ${words.length} words`);
 });
 
 t.test('each rule has a test', async (t) => {
   const listNumbers = (text: string, pattern: RegExp) =>
     new Set([...text.matchAll(pattern)].map(([, number]) => number));
-  const rules = listNumbers(page, /^(\d+)\. /gm);
+  const rules = listNumbers(header, /^ \* \[(\d+)\] /gm);
 
   t.equal(rules.size, 8);
   t.same(

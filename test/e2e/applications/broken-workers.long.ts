@@ -143,12 +143,12 @@ async function startApplication(t: Test, cluster: TestCluster, setup: Setup, fir
   return { apply, applyUnderLoad, expectRollback, untilWorkers };
 }
 
-/** The README wraps the long line of the error, and shortens its output with dots. */
+/** The guide wraps the long line of the error, and shortens its output with dots. */
 function readShownOutput(): RegExp {
   const block = BLOCKS.find(
-    ({ page, heading }) => page === 'README.md' && heading === 'A bad deploy',
+    ({ page, heading }) => page === 'docs/guides/deploying.md' && heading === 'Broken workers',
   );
-  const escaped = must(block, 'the README shows a bad deploy').text.replace(/[[\]()]/g, '\\$&');
+  const escaped = must(block, 'the guide shows a bad deploy').text.replace(/[[\]()]/g, '\\$&');
   return new RegExp(escaped.replaceAll('...', '.*').replace(/\s+/g, '\\s+'));
 }
 

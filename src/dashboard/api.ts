@@ -1,5 +1,4 @@
 /** The dashboard's requests to the HTTP API, and their paging. Writes go through write.ts. */
-import { ID_PATTERN } from '../model/ids.js';
 import { parseDocument, stringifyJson } from '../model/util/json-numbers.js';
 import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
@@ -31,8 +30,6 @@ export interface ApiInput<Name extends JsonRoute> {
 }
 
 const TIMEOUT_MS = 30_000;
-const BAD_NAME =
-  'is not a valid name: use up to 128 letters, digits and . _ : -, and begin with a letter or digit';
 
 export const formatQuery = (query: object): string => {
   const parameters = Object.entries(query)
@@ -164,8 +161,7 @@ async function request(
   if (code === 'noLeader') throw new ApiError(code, 'the cluster has no leader at the moment');
   // Only an error about one field of the request has a `reason`.
   if (reason === undefined) throw new ApiError(code, detail);
-  const problem = { path, reason: reason.replace(`does not match ${ID_PATTERN}`, BAD_NAME) };
-  throw new ApiError(code, formatFieldProblem(problem), problem);
+  throw new ApiError(code, formatFieldProblem({ path, reason }), { path, reason });
 }
 
 /**

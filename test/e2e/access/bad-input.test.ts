@@ -192,7 +192,7 @@ t.test('invalid requests', async (t) => {
       { ...TASK, id: 'a/../b' },
       400,
       'invalidRequest',
-      /body\.id: .* does not match/,
+      /body\.id: expected a name of up to 128 characters/,
     ],
     [
       'an id with a line break',

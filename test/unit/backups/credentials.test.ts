@@ -18,7 +18,7 @@ t.test('the API does not repeat a malformed secret in its error', async (t) => {
   for (const secretAccessKey of ['hunter2\r', `${'hunter2'.repeat(20)} `]) {
     const credentials = { accessKeyId: 'id', secretAccessKey };
     t.match(validate({ to: 's3://bucket', credentials }), {
-      reason: 'the value does not match ^[!-~]{1,1024}$',
+      reason: 'expected 1 to 1024 printable ASCII characters without spaces',
     });
   }
 });

@@ -9,6 +9,7 @@ import { Compile } from 'typebox/compile';
 import { isFields } from '../../../client/short-forms.js';
 import { didYouMean } from '../../../protocol/did-you-mean.js';
 import type { FieldPath, FieldProblem } from '../../../protocol/errors.js';
+import { describePattern } from '../../../protocol/text/patterns.js';
 
 /** Returns null if the value is valid, else the first invalid field and what was expected there. */
 export type Validator = (value: unknown) => FieldProblem | null;
@@ -128,8 +129,7 @@ function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldPro
 }
 
 /** Removes the quoted value from a reason, because that value may be a secret. */
-const withoutValue = (reason: string): string =>
-  reason.replace(/^".*" does not match /s, 'the value does not match ').replace(/, got .*/s, '');
+const withoutValue = (reason: string): string => reason.replace(/, got .*/s, '');
 
 function checkString(schema: JsonSchema, value: unknown): string | null {
   if (typeof value !== 'string') return `expected a string, got ${show(value)}`;
@@ -139,7 +139,7 @@ function checkString(schema: JsonSchema, value: unknown): string | null {
   if (length < minLength) return `expected at least ${minLength} characters, got ${length}`;
   if (length > maxLength) return `expected at most ${maxLength} characters, got ${length}`;
   if (pattern === undefined || new RegExp(pattern).test(value)) return null;
-  return `${show(value)} does not match ${pattern}`;
+  return `expected ${describePattern(pattern)}, got ${show(value)}`;
 }
 
 function checkNumber(schema: JsonSchema, value: unknown): string | null {
@@ -189,7 +189,9 @@ function objectMismatch(
     const fields = Object.keys(known);
     const hint = didYouMean(unknown, fields) || `; known: ${fields.join(', ') || 'none'}`;
     const [pattern] = patterns[0] ?? [];
-    const reason = pattern ? `the name does not match ${pattern}` : `unknown field${hint}`;
+    const reason = pattern
+      ? `the name is not valid: expected ${describePattern(pattern)}`
+      : `unknown field${hint}`;
     return { path: [...path, unknown.slice(0, MAX_NAME_CHARS)], reason };
   }
 

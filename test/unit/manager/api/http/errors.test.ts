@@ -130,7 +130,7 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       undefined,
       {},
       'invalidRequest',
-      /^path\.id: "a b" does not match/,
+      /^path\.id: expected a name .*, got "a b"$/,
     ],
     ['id with a slash', 'GET', '/v1/tasks/..%2f..', undefined, {}, 'invalidRequest', /^path\.id/],
     [

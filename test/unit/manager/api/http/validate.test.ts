@@ -10,6 +10,9 @@ import { ReportsBodySchema } from '../../../../../src/protocol/schemas/workers.j
 import t from '../../../../support/exact-tap.js';
 import { TASK } from '../../../../support/manager/http-helpers.js';
 
+const BAD_ID =
+  'body.id: expected a name of up to 128 characters (A-Z a-z 0-9 . _ : -) that begins with a letter or digit';
+
 /** A valid item of a worker's report. */
 const ITEM = {
   taskId: 'a',
@@ -87,7 +90,10 @@ t.test('a validation error names the field, the expected value and the actual on
       }),
       null,
     ],
-    [exec({ stopSignal: 'SIGNOTHING' }), /^body\.run\.stopSignal: "SIGNOTHING" does not match/],
+    [
+      exec({ stopSignal: 'SIGNOTHING' }),
+      /^body\.run\.stopSignal: expected a signal .*, got "SIGNOTHING"$/,
+    ],
     ['text', 'body: expected an object, got "text"'],
     [null, 'body: expected an object, got null'],
     [[], 'body: expected at least 1 items, got 0'],
@@ -105,7 +111,10 @@ t.test('a validation error names the field, the expected value and the actual on
     [exec({ argv: 'ls -l' }), 'body.run.argv: expected an array, got "ls -l"'],
     [exec({ argv: [] }), 'body.run.argv: expected at least 1 items, got 0'],
     [[TASK, exec({ argv: ['a', 5] })], 'body[1].run.argv[1]: expected a string, got 5'],
-    [exec({ env: { 'A=B': '1' } }), /^body\.run\.env\.A=B: the name does not match \^/],
+    [
+      exec({ env: { 'A=B': '1' } }),
+      /^body\.run\.env\.A=B: the name is not valid: expected a name .* without = /,
+    ],
     [
       exec({ shell: true }),
       'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, stopScope, mergeOutput, childTimeout',
@@ -127,11 +136,11 @@ t.test('a validation error names the field, the expected value and the actual on
     [{ run: { type: 'container', image: 'a', pid: 'host' } }, /^body\.run\.pid: unknown field/],
     [
       { run: { type: 'container', image: 'a', network: 'container:other' } },
-      /^body\.run\.network: "container:other" does not match/,
+      /^body\.run\.network: expected a name .*, got "container:other"$/,
     ],
     [
       { run: { type: 'container', image: 'a', mounts: [{ source: 'data', target: '/b' }] } },
-      /^body\.run\.mounts\[0\]\.source: "data" does not match/,
+      /^body\.run\.mounts\[0\]\.source: expected an absolute path, such as \/data, got "data"$/,
     ],
     [{ ...TASK, prioritty: 5 }, 'body.prioritty: unknown field; did you mean priority?'],
     [
@@ -157,17 +166,11 @@ t.test('a validation error names the field, the expected value and the actual on
       { ...TASK, constraints: [{ label: 'a', operator: 'like' }] },
       'body.constraints[0].operator: expected one of in, notIn, exists, notExists, got "like"',
     ],
-    [
-      { ...TASK, id: '../../etc/passwd' },
-      'body.id: "../../etc/passwd" does not match ^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$',
-    ],
-    [{ ...TASK, id: '' }, 'body.id: "" does not match ^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$'],
+    [{ ...TASK, id: '../../etc/passwd' }, `${BAD_ID}, got "../../etc/passwd"`],
+    [{ ...TASK, id: '' }, `${BAD_ID}, got ""`],
     [{ ...TASK, id: 'x'.repeat(129) }, 'body.id: expected at most 128 characters, got 129'],
-    [
-      { ...TASK, id: 'a\u0000b' },
-      'body.id: "a\\u0000b" does not match ^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$',
-    ],
-    [{ ...TASK, id: 'ä' }, 'body.id: "ä" does not match ^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$'],
+    [{ ...TASK, id: 'a\u0000b' }, `${BAD_ID}, got "a\\u0000b"`],
+    [{ ...TASK, id: 'ä' }, `${BAD_ID}, got "ä"`],
     [
       JSON.parse('{"run":{"type":"handler","name":"x"},"__proto__":{"priority":1}}'),
       /^body\.__proto__: unknown field/,

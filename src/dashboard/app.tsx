@@ -1,6 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
 import { type ApiError, callApi, getLoginHeaders } from './api.js';
+import { KnownNodes } from './components/task-state.js';
 import { ConnectionBanner, useConnection } from './connection.js';
 import { follow } from './follow.js';
 import { Frame } from './frame.js';
@@ -96,7 +97,9 @@ function Session({ onLogin }: { readonly onLogin: () => void }) {
       login={caller.response?.role == null ? null : caller.response.name}
       connection={connection}
     >
-      <Page {...props} path={route.path} />
+      <KnownNodes.Provider value={overview.nodes}>
+        <Page {...props} path={route.path} />
+      </KnownNodes.Provider>
     </Frame>
   );
 }

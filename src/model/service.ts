@@ -426,6 +426,8 @@ export interface Service extends ServiceSettings {
   readonly stableVersion: number | null;
   /** The versions that have served, latest last. A rollback drops those after its target. */
   readonly servedVersions: readonly number[];
+  /** The versions whose rollouts have failed, and have not completed since. */
+  readonly failedVersions?: readonly number[];
   /** Whether another version may have run, and changed data, since the stable version's rollout. */
   readonly hasUnstableRun: boolean;
   /**

@@ -142,6 +142,8 @@ export const RULES = {
   forcedCancelsStay: 11,
   /** A purge keeps the results of the dependencies of a task whose undoing is outstanding. */
   undoingKeepsDependencies: 11,
+  /** A service records the versions whose rollouts have failed (`failedVersions`). */
+  failedVersions: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

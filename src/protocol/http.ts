@@ -294,7 +294,8 @@ const ROWS = {
   listWorkflows: {
     query: Query({
       state: workflows.WorkflowStateSchema,
-      ...Type.Pick(TaskQuerySchema, ['queue', 'label', 'text', 'since', 'until']).properties,
+      ...Type.Pick(TaskQuerySchema, ['queue', 'label', 'text', 'ignoreCase', 'since', 'until'])
+        .properties,
       ...PageFields,
     }),
     response: workflows.WorkflowsResponseSchema,

@@ -22,15 +22,24 @@ export function Dialog({
   const onInput = (): void => {
     isEdited.current = true;
   };
-  // The event `cancel` would not do, because a browser lets a page prevent it only once in a row.
   const onKeyDown = (event: KeyboardEvent): void => {
+    // The key that has opened the dialog may still be down, and must not submit the form.
+    const isHeldEnter = event.key === 'Enter' && event.repeat;
+    if (isHeldEnter && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
+
+    // The event `cancel` would not do, because a browser lets a page prevent it only once in a row.
     if (event.key !== 'Escape' || !isEdited.current) return;
     event.preventDefault();
     if (confirm('Discard what you have entered?')) element.current?.close();
   };
 
+  // If a double click has opened the dialog, its second click may land on the submit button.
+  const onClick = (event: MouseEvent): void => {
+    if (event.detail > 1 && event.target instanceof HTMLButtonElement) event.preventDefault();
+  };
+
   return (
-    <dialog ref={element} aria-label={title} onInput={onInput} onKeyDown={onKeyDown} {...events}>
+    <dialog ref={element} aria-label={title} {...{ onInput, onKeyDown, onClick }} {...events}>
       <h2>{title}</h2>
       {children}
     </dialog>

@@ -123,13 +123,12 @@ function Scale({ service: { id, counts, definition }, action }: Props) {
 
 /** The tag of a version that a user should not take for a safe one, or null. */
 function findWarningTag(
-  { version: current, rollout, failures }: ServiceView,
-  { number, hasServed }: ServiceView['versions'][number],
+  { version: current, rollout }: ServiceView,
+  { number, hasServed, hasFailed }: ServiceView['versions'][number],
 ): string | null {
-  if (number === rollout.failure?.version) return 'failed';
-  if (number === current || hasServed !== false) return null;
-  // The cluster keeps only the latest failures, so their absence proves nothing.
-  return failures.some(({ version }) => version === number) ? 'failed' : 'failed or abandoned';
+  // A leader of an older release sends neither `hasFailed` nor `hasServed`.
+  if (hasFailed ?? number === rollout.failure?.version) return 'failed';
+  return number !== current && hasServed === false ? 'abandoned' : null;
 }
 
 function Versions({ service, action, canChange }: Props & { readonly canChange: boolean }) {

@@ -10,6 +10,7 @@ import { ErrorMessage, Section, State, TaskLink } from '../components/common.js'
 import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log/log.js';
 import { TaskIdentity, useDescription } from '../components/task-name.js';
+import { TaskState } from '../components/task-state.js';
 import { TextBlock } from '../components/text-block.js';
 import { TaskUsageSection } from '../components/usage.js';
 import { follow } from '../follow.js';
@@ -46,7 +47,7 @@ export function Task({ id, role, scope }: DetailProps) {
     <>
       <div class="title">
         {task === null ? <h1 class="id">{id}</h1> : <Heading task={task} />}
-        {task !== null && <State of={exists ? getCondition(task) : 'deleted'} />}
+        {task !== null && (exists ? <TaskState task={task} /> : <State of="deleted" />)}
         {exists && <TaskButtons task={task} caller={{ role, scope }} refresh={refresh} />}
       </div>
       {error?.code === 'taskNotFound' ? (

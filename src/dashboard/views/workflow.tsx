@@ -15,7 +15,13 @@ import { Cause, Holdup } from '../components/workflows/causes.js';
 import { WorkflowGraphView } from '../components/workflows/graph.js';
 import { Progress } from '../components/workflows/progress.js';
 import { RollbackChoice } from '../components/workflows/rollback-choice.js';
-import { formatCounts, formatRunTime, stageName } from '../components/workflows/stages.js';
+import {
+  countNotRun,
+  countNotRunInStage,
+  formatCounts,
+  formatRunTime,
+  stageName,
+} from '../components/workflows/stages.js';
 import { Members } from '../components/workflows/tasks.js';
 import { Timeline } from '../components/workflows/timeline.js';
 import { NO_POLLING, useAction, useQuery } from '../hooks.js';
@@ -117,6 +123,7 @@ function Stages({
   const { graph, error, isPolledRarely } = useGraph(workflow);
 
   const stages = graph?.stages ?? [];
+  const notRun = countNotRun(workflow, stages);
   // A workflow that was cancelled names no cause, although one of its tasks may have failed before.
   const firstFailed = stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null;
   const cause = workflow.state === 'succeeded' ? null : (workflow.causedBy ?? firstFailed);
@@ -131,7 +138,7 @@ function Stages({
 
   return (
     <>
-      <Summary workflow={workflow} stages={stages} />
+      <Summary workflow={workflow} notRun={notRun} />
       {cause !== null && <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} />}
       {finishedAt === null && <Holdup workflow={workflow} />}
       {array === null ? (
@@ -142,7 +149,7 @@ function Stages({
         </Section>
       ) : (
         <Section title="Tasks">
-          <Members id={id} counts={counts} size={size} showsNodes={showsNodes} />
+          <Members id={id} counts={counts} notRun={notRun} size={size} showsNodes={showsNodes} />
         </Section>
       )}
       {openedStage !== undefined && array === null && (
@@ -159,16 +166,16 @@ function Stages({
 }
 
 function Summary({
-  workflow: { size, counts, array, notRetried },
-  stages,
+  workflow,
+  notRun,
 }: {
   readonly workflow: WorkflowView;
-  readonly stages: readonly WorkflowStage[];
+  readonly notRun: number;
 }) {
-  const notRun = array === null ? stages.reduce((sum, stage) => sum + (stage.notRun ?? 0), 0) : 0;
+  const { size, counts, notRetried } = workflow;
   return (
     <div class="flow-summary">
-      <Progress counts={counts} />
+      <Progress counts={counts} notRun={notRun} />
       <p>
         {pluralize(size, 'task')}: {formatCounts(counts, { notRun })}
         {notRetried > 0 &&
@@ -196,7 +203,12 @@ function OpenedStage({
       <h2>
         {title} <a href={linkTo(['workflows', workflow.id])}>Close</a>
       </h2>
-      <Members {...source} counts={stage.counts} showsNodes={showsNodes} />
+      <Members
+        {...source}
+        counts={stage.counts}
+        notRun={countNotRunInStage(stage)}
+        showsNodes={showsNodes}
+      />
     </section>
   );
 }

@@ -6,8 +6,8 @@ import { Ago, ErrorMessage, State } from '../components/common.js';
 import { Choice, Field, Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
 import { type Column, Table } from '../components/table.js';
-import { Progress } from '../components/workflows/progress.js';
-import { formatCounts, formatRunTime, shortName } from '../components/workflows/stages.js';
+import { WorkflowCounts } from '../components/workflows/counts.js';
+import { formatRunTime, shortName } from '../components/workflows/stages.js';
 import { useLoader } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
@@ -23,7 +23,7 @@ type Query = QueryOf<'listWorkflows'>;
 const readWorkflows = (query: Query) =>
   collect(PAGE_SIZE, async (paging) => {
     const { workflows, cursor } = await callApi('listWorkflows', {
-      query: { ...query, ...paging },
+      query: { ...query, ...paging, ...(query.text && { ignoreCase: true }) },
     });
     return [workflows, cursor];
   });
@@ -94,19 +94,6 @@ function Filter(filter: { readonly [name: string]: string | undefined }) {
   );
 }
 
-/** Only the graph tells the tasks that have failed from those that could not run because of them. */
-function describeCounts({
-  id,
-  array,
-  causedBy,
-  counts: { failed, ...others },
-}: WorkflowView): string {
-  const hasOwnCause = causedBy === null || causedBy.startsWith(`${id}:`);
-  const haveAllRun = hasOwnCause && (array !== null || causedBy === null || failed === 1);
-  if (failed === 0 || haveAllRun) return formatCounts({ failed, ...others });
-  return [`${count(failed)} failed or not run`, formatCounts(others)].filter(Boolean).join(', ');
-}
-
 const COLUMNS: Column<WorkflowView>[] = [
   {
     title: 'Workflow',
@@ -131,12 +118,7 @@ const COLUMNS: Column<WorkflowView>[] = [
   {
     title: 'Progress',
     cellClass: 'full',
-    cell: (workflow) => (
-      <>
-        <Progress counts={workflow.counts} />
-        <small>{describeCounts(workflow)}</small>
-      </>
-    ),
+    cell: (workflow) => <WorkflowCounts workflow={workflow} />,
   },
   {
     title: 'Took',

@@ -93,6 +93,15 @@ function diffVersions(before: ServiceVersion, after: ServiceVersion) {
   return fields;
 }
 
+/** A version also counts as failed if it has crashed, and was replaced before its rollout failed. */
+function hasFailed(service: Service, number: number): boolean {
+  const { failedVersions, rollout, failures, servedVersions, version } = service;
+  if (failedVersions?.includes(number) || rollout.failure?.version === number) return true;
+
+  const wasLeftBehind = number !== version && !servedVersions.includes(number);
+  return wasLeftBehind && failures.some((one) => one.version === number && one.cause === 'crash');
+}
+
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
   const all = observeInOrder(replica, service.id);
   const healthy = all.filter(({ state }) => state === 'healthy');
@@ -129,6 +138,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       runs: describeRun(version),
       healthy: healthy.filter(({ instance }) => instance.version === version.number).length,
       hasServed: service.servedVersions.includes(version.number),
+      hasFailed: hasFailed(service, version.number),
       // The oldest version is compared with itself, and so has no changes.
       changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),

@@ -592,6 +592,12 @@ export const ServiceViewSchema = Type.Object({
             'Whether the version has served, and no rollback has left it behind. Only such a version is a safe target of a rollback',
         }),
       ),
+      hasFailed: Type.Optional(
+        Type.Boolean({
+          description:
+            "Whether the version's rollout has failed, or the version has crashed and was left behind",
+        }),
+      ),
       changes: Differences('How this version differs from the previous version in this list'),
       imageDigest: Type.Optional(
         Nullable(

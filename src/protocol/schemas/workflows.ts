@@ -232,7 +232,7 @@ const WorkflowStageSchema = Type.Object({
   startedAt: Nullable(
     Type.Number({
       description:
-        'When the stage started. For a single task, this is the start of its last attempt',
+        'When the stage started, counting from its last retry. For a single task, this is the start of its last attempt',
     }),
   ),
   finishedAt: TimeOrNull,

@@ -206,6 +206,10 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
     },
   },
 
+  failedVersions: {
+    rolledBack: () => Rollout.begin().change({ failure: 'no progress' }),
+  },
+
   retriesAfterRollback: {
     refunded() {
       const refund = after(job(':refund'), ':ship', 'ranAndFailed');

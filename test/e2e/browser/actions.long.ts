@@ -27,6 +27,8 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
     await region(otherTab, 'Recent events').getByText('secret-task').waitFor();
 
     await client.tokens.revoke(wide.id);
+    await page.getByLabel('Token').waitFor();
+    t.equal(await page.title(), 'Quorate');
     await logIn(page, narrow.token);
     for (const tab of [page, otherTab]) {
       await tab.getByTitle('the token "narrow"').waitFor();
@@ -73,7 +75,7 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
     await loseResponse(page, /\/cancel$/);
     await button(page, 'Cancel').click();
     await button(page, 'Cancel: are you sure?').click();
-    await page.locator('button:enabled', { hasText: 'Retry' }).waitFor();
+    await page.getByRole('button', { name: 'Retry', disabled: false }).waitFor();
     t.equal(await page.getByRole('alert').count(), 0, 'a repeated cancel is no error');
 
     await client.services.upsert('web', { command: ['true'], replicas: 0 });
@@ -85,6 +87,28 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
       button(page, 'Restart: are you sure?').click(),
     ]);
     t.equal((await client.services.get('web')).version, 2, 'the service was restarted once');
+  });
+
+  await t.test('a run whose outcome is unknown is not started twice', async (t) => {
+    const { client, open } = await startScene(t, browser);
+    const task = { run: handler('report') };
+    await client.schedules.upsert('nightly', { every: '1d', overlap: 'allow', task });
+    const page = await open('/schedules/nightly');
+
+    // The managers seem to forget a task at once, so the page must not repeat the request.
+    await page.route(/v1\/leader/, async (route) => {
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, retryWindowMs: 1 } });
+    });
+    await loseResponse(page, /v1\/schedules\/nightly\/\w+/);
+    await button(page, 'Run now: nightly').click();
+    const link = page.getByRole('link', { name: 'Show the new run' });
+    t.match(await page.getByRole('alert').or(link).innerText(), /outcome is unknown.*forgotten/);
+
+    await button(page, 'Run now: nightly').click();
+    await link.waitFor();
+    t.equal((await client.listTasks({ handler: 'report' })).length, 1);
+    await page.unrouteAll({ behavior: 'wait' });
   });
 
   await t.test('a double click is one click', async (t) => {
@@ -134,7 +158,7 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
       ['Time limit', '30', /with a unit/],
       ['Delay', '5', /with a unit/],
       ['Input (JSON)', 'yes', /^this is not valid JSON/],
-      ['Queue', 'a b', /^"a b" is not a valid name/],
+      ['Queue', 'a b', /^expected a name of up to 128 characters .*, got "a b"$/],
     ] as const) {
       await dialog.getByLabel(label).fill(text);
       await button(page, 'Submit').click();
@@ -225,6 +249,43 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
       const kept = (await client.listCheckpoints(id)).filter(({ kind }) => kind === 'signal');
       t.equal(kept.length, id === 'before' ? 0 : 1);
     }
+  });
+
+  await t.test('a late signal does not silently answer the next wait with its name', async (t) => {
+    const { client, open } = await startScene(t, browser, {
+      handlers: {
+        async review(_, { waitForSignal }) {
+          await waitForSignal('approved');
+          return waitForSignal('approved');
+        },
+      },
+    });
+    await client.submit('review', null, { id: 'a' });
+    const page = await open('/tasks/a');
+    await button(page, 'Send signal').click();
+
+    await Promise.all([
+      page.waitForResponse(
+        async (response) =>
+          response.url().includes('/checkpoints') &&
+          (await response.json()).checkpoints.length === 2,
+      ),
+      client.signal('a', 'approved'),
+    ]);
+    await button(page, 'Send').click();
+    const alert = page.getByRole('dialog').getByRole('alert');
+    t.match(await alert.innerText(), /was not sent/);
+    await button(page, 'Close').click();
+
+    // This time the wait seems to time out while the signal is on its way.
+    await button(page, 'Send signal').click();
+    await page.route(/\/checkpoints$/, async (route) => {
+      const json = await (await route.fetch()).json();
+      for (const entry of json.checkpoints) if (entry.endedAt !== null) entry.error = 'timed out';
+      await route.fulfill({ json });
+    });
+    await button(page, 'Send').click();
+    t.match(await alert.innerText(), /A later wait for the same signal has taken it/);
   });
 
   await t.test('a task is submitted and cancelled with the keyboard alone', async (t) => {

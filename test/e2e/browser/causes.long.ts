@@ -1,4 +1,5 @@
 /** The dashboard's pages name the real cause, and the real state. */
+import type { WorkflowGraph } from '../../../src/protocol/schemas/workflows.js';
 import { TestCluster } from '../../support/e2e/cluster.js';
 import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
@@ -55,6 +56,79 @@ t.test('causes', { timeout: 900_000 }, async (t) => {
     await page.waitForResponse(/v1\/overview/);
     t.equal(await region(page, 'Cause').count(), 0);
     t.match(await region(page, 'Details').innerText(), /, after [\d.]+ s/);
+  });
+
+  await t.test('lists and arrays tell failed tasks from those that have not run', async (t) => {
+    const { client, open } = await startScene(t, browser, { handlers: { fail } });
+    const task = { run: handler('fail'), maxAttempts: 1 };
+    await client.workflows.submit({
+      id: 'Album',
+      tasks: [
+        { ...task, id: 'fetch' },
+        { ...task, id: 'login' },
+        { ...task, id: 'resize', array: { from: 1, to: 5 }, dependsOn: ['fetch'] },
+      ],
+    });
+    await client.waitFor('Album');
+
+    const page = await open('/workflows?text=aLBUM');
+    await page.getByText('2 failed, 1 not run', { exact: true }).waitFor();
+    await page.getByText('5 not run', { exact: true }).waitFor();
+    t.equal(await page.locator('.flow-progress .failed').count(), 1, 'only one bar has red');
+
+    await page.getByRole('link', { name: 'Album:resize' }).click();
+    await page.getByText('5 tasks: 5 not run').waitFor();
+    await button(page, '5 not run').waitFor();
+
+    // A task seems to have been deleted, so that the graph no longer tells how it has ended.
+    await page.route(/Album\/graph$/, async (route) => {
+      const json = await (await route.fetch()).json();
+      json.stages[0].counts.purged = 1;
+      await route.fulfill({ json });
+    });
+    await page.goBack();
+    await page.getByText('5 not run', { exact: true }).waitFor();
+    await page.getByText('3 failed or not run').waitFor();
+  });
+
+  await t.test('the timeline of a retried array or group begins with the retry', async (t) => {
+    let isRepaired = false;
+    const handlers = { work: (input: unknown) => isRepaired || input !== 'bad' || fail(input) };
+    const { client, open } = await startScene(t, browser, { handlers });
+    const inputs = [...Array.from({ length: 11 }, () => 'good'), 'bad'];
+    const group = inputs.map((input, at) => ({ id: `part-${at}`, run: handler('work', input) }));
+    const array = {
+      id: 'array',
+      run: { type: 'handler', name: 'work' } as const,
+      array: { inputs },
+    };
+    const tasks = [array, ...group].map((task) => ({ ...task, maxAttempts: 1 }));
+    await client.workflows.submit({ id: 'w', tasks });
+    await client.waitFor('w');
+
+    isRepaired = true;
+    await client.retry('w');
+    await client.waitFor('w');
+    const { retriedAt = Number.NaN } = await client.workflows.get('w');
+
+    const page = await open('/workflows');
+    for (const [id, types] of [
+      ['w', ['array', 'group']],
+      ['w:array', ['array']],
+    ] as const) {
+      const [response] = await Promise.all([
+        page.waitForResponse(/\/graph$/),
+        page.goto(new URL(`/workflows/${id}`, page.url()).href),
+      ]);
+      const { stages }: WorkflowGraph = await response.json();
+      t.same(
+        stages.map(({ type, readyAt, startedAt }) => [
+          type,
+          Math.min(readyAt ?? 0, startedAt ?? 0) >= retriedAt,
+        ]),
+        types.map((type) => [type, true]),
+      );
+    }
   });
 
   await t.test('a schedule shows its waiting runs, and why they wait', async (t) => {
@@ -161,6 +235,19 @@ t.test('causes', { timeout: 900_000 }, async (t) => {
       'Roll back to 1',
     ]);
 
+    // Version 5 fails without a crash, and version 6 is replaced after a crash.
+    const tooLarge = { resources: { cpu: 500 } };
+    await deploy('exec sleep 605', 'rolledBack', {
+      ...tooLarge,
+      update: { minHealthyTime: 0, progressDeadline: '1s' },
+    });
+    await deploy('exit 2', 'progressing', { update: { minHealthyTime: '1h', maxFailures: 100 } });
+    await waitFor('a crash', async () => (await client.services.get('web')).rollout.failures > 0);
+    await deploy('exec sleep 607', 'progressing', tooLarge);
+    await version(7).waitFor();
+    const tags = [4, 5, 6].map((number) => version(number).locator('.tag').allInnerTexts());
+    t.same(await Promise.all(tags), [['abandoned'], ['failed'], ['failed']]);
+
     await client.volumes.create('data', 'w1');
     await waitFor('the volume', async () => (await client.volumes.get('data')).state === 'ready');
     const { id } = await client.submit({
@@ -178,9 +265,20 @@ t.test('causes', { timeout: 900_000 }, async (t) => {
     await button(page, 'Set deadline').click();
     await page.getByText(/will be stopped in (59|60) min/).waitFor();
 
+    const running = await (await page.request.get(`${address}/v1/tasks/${id}`)).json();
     await cluster.killWorker('w1');
     await page.getByText('Its worker stopped responding').waitFor();
     t.notMatch((await page.locator('.node-work .state').allInnerTexts()).join(), /running/);
+
+    // The manager soon ends the tasks of a lost node, so its earlier response is used.
+    await page.route(/v1\/tasks\?/, (route) =>
+      route.fulfill({ json: { tasks: [running], cursor: null, lastScannedAt: null } }),
+    );
+    await page.route(`**/v1/tasks/${id}`, (route) => route.fulfill({ json: running }));
+    for (const path of ['/tasks', `/tasks/${id}`]) {
+      await page.goto(address + path);
+      await page.getByText('unknown: the node is lost').waitFor();
+    }
 
     await log.reload();
     await region(log, 'Output').getByText('node w1 does not respond').waitFor();

@@ -21,6 +21,7 @@ export const listParts: ListParts = () => [
         command: runTests([
           'e2e/browser/actions.long',
           'e2e/browser/causes.long',
+          'e2e/browser/clicks.long',
           'e2e/browser/outages.long',
         ]),
         tools: ['chromium'],

@@ -34,12 +34,13 @@ export async function startScene(
   const cluster = await InProcessCluster.open(t, count, { tokens });
   const managers = Array.from({ length: count }, (_, index) => cluster.addressOf(index + 1));
   const key = tokens ? readConsoleKey(cluster.directoryOf(await cluster.leads())) : null;
-  const client = cluster.closing(new QuorateClient({ managers, ...(key && { token: key.token }) }));
+  const access = { managers, ...(key && { token: key.token }) };
+  const client = cluster.closing(new QuorateClient(access));
 
   if (handlers !== undefined) {
     const dataDir = join(cluster.root, 'worker');
     await cluster
-      .closing(new Worker({ managers, dataDir, logger: silentLogger, handlers }))
+      .closing(new Worker({ ...access, dataDir, logger: silentLogger, handlers }))
       .start();
   }
 

@@ -50,6 +50,7 @@ import {
 } from '../../../model/service.js';
 import type { RolloutGate } from '../../../model/services/rollout-gate.js';
 import { must } from '../../../model/util/invariant.js';
+import { hasRule } from '../../../model/versions.js';
 import { followReferences } from '../../queries/services/addresses.js';
 import { listPreviousHandlers } from '../../queries/services/awaited-workers.js';
 import { isInOutage } from '../../queries/services/outages.js';
@@ -374,9 +375,10 @@ export function passMigration(context: ApplyContext, service: Service): void {
  */
 export function failRollout(
   context: ApplyContext,
-  service: Service,
+  failing: Service,
   failure: RolloutFailure,
 ): void {
+  const service = withFailedVersion(context.state, failing);
   const hasUnstableRun = mayHaveRunUnstable(context.state, service);
   const target = findFallback({ ...service, hasUnstableRun });
 
@@ -393,10 +395,20 @@ export function failRollout(
   putService(context, { ...restored, rollout: { ...rollout, state: 'rollingBack' } });
 }
 
+/** The next rollout forgets this one's failure, but users must still be warned of its version. */
+function withFailedVersion(state: ClusterState, service: Service): Service {
+  const { version, failedVersions = [] } = service;
+  if (!hasRule(state, 'failedVersions') || failedVersions.includes(version)) return service;
+  return { ...service, failedVersions: [...failedVersions, version] };
+}
+
 export function completeRollout(service: Service): Service {
-  const { rollout, version } = service;
+  const { rollout, version, failedVersions } = service;
   return {
     ...service,
+    ...(failedVersions && {
+      failedVersions: failedVersions.filter((failed) => failed !== version),
+    }),
     rollout:
       rollout.state === 'rollingBack'
         ? { ...rollout, state: 'rolledBack' }

@@ -417,7 +417,7 @@ export function addVersion(
 ): Service {
   const { services, nowMs } = context.state;
   const number = (service.versions.at(-1)?.number ?? 0) + 1;
-  const { stableVersion, servedVersions } = service;
+  const { stableVersion, servedVersions, failedVersions } = service;
 
   const stable = stableVersion === null ? null : getVersion(service, stableVersion);
   // A *rotation* changes only the values of secrets, which makes a rollback safe (rollouts.ts).
@@ -444,5 +444,6 @@ export function addVersion(
     ...switchVersion(context, service, added, twin),
     versions: [...service.versions.filter((version) => isKept(version.number)), added],
     servedVersions: servedVersions.filter(isKept),
+    ...(failedVersions && { failedVersions: failedVersions.filter(isKept) }),
   };
 }

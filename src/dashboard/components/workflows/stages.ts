@@ -45,11 +45,19 @@ export function formatCounts(
     .join(', ');
 }
 
-/** The counts of an array are those of its elements, to which `notRun` does not apply. */
-export const formatStageCounts = (
-  { type, counts, notRun = 0 }: WorkflowStage,
-  max = Number.POSITIVE_INFINITY,
-): string => formatCounts(counts, { notRun: type === 'array' ? 0 : notRun, max });
+/** How many of a stage's failed tasks have not run. The API counts a whole array as one task. */
+export const countNotRunInStage = ({ type, counts, notRun = 0 }: WorkflowStage): number =>
+  type === 'array' && notRun > 0 ? counts.failed : notRun;
+
+/** How many of a workflow's failed tasks have not run. An array is its own only stage. */
+export const countNotRun = ({ array }: WorkflowView, stages: readonly WorkflowStage[]): number =>
+  stages.reduce(
+    (sum, stage) => sum + (array === null ? (stage.notRun ?? 0) : countNotRunInStage(stage)),
+    0,
+  );
+
+export const formatStageCounts = (stage: WorkflowStage, max = Number.POSITIVE_INFINITY): string =>
+  formatCounts(stage.counts, { notRun: countNotRunInStage(stage), max });
 
 /** How long the workflow has run since its submit or its last retry. */
 export const formatRunTime = ({ submittedAt, retriedAt, finishedAt }: WorkflowView): string =>

@@ -4,10 +4,10 @@ import type { MemberState } from '../../../model/workflow.js';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
 import { callApi } from '../../api.js';
 import { linkTo } from '../../router.js';
-import { clusterNow, count, duration } from '../../text.js';
+import { clusterNow, duration } from '../../text.js';
 import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
 import { type Column, Table } from '../table.js';
-import { type Counts, listCounts } from './stages.js';
+import { type Counts, formatCounts, listCounts } from './stages.js';
 
 const PAGE_SIZE = 25;
 /**
@@ -22,6 +22,8 @@ interface Props {
   /** Limits the list to a stage of the workflow. */
   readonly stage?: string;
   readonly counts: Counts;
+  /** How many of the failed tasks have not run. */
+  readonly notRun: number;
   /** The number of tasks of the whole workflow or array. */
   readonly size: number;
   readonly showsNodes: boolean;
@@ -45,9 +47,7 @@ export function Members(props: Props) {
             aria-pressed={choice === state}
             onClick={() => choose(choice)}
           >
-            <State of={choice}>
-              {count(tasks)} {choice}
-            </State>
+            <State of={choice}>{formatCounts({ [choice]: tasks }, { notRun: props.notRun })}</State>
           </button>
         ))}
       </div>

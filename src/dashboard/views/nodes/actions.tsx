@@ -26,7 +26,11 @@ export function NodeActions({
   const { busy, error, run } = useAction(done);
 
   const params = { id: node.id };
-  const drain = () => run(() => write('drainNode', { params, query: { deadline } }));
+  const drain = () =>
+    run(async () => {
+      await write('drainNode', { params, query: { deadline } });
+      setDeadline('');
+    });
   const undrain = () => run(() => write('undrainNode', { params }));
   const remove = async () => {
     await write('removeNode', { params }).catch(acceptRejectedRepeat('nodeNotFound'));
@@ -34,13 +38,12 @@ export function NodeActions({
   };
 
   const isDraining = node.state === 'draining';
-  const renderDrainButton = () => {
-    const text = isDraining ? 'Set deadline' : 'Drain';
-    const stopsTasksNow = deadline === '0s';
-    if (stopsTasksNow) return <ConfirmButton text={text} disabled={busy} act={drain} />;
-    if (isDraining && deadline === '') return null;
-    return <ActionButton act={drain}>{text}</ActionButton>;
-  };
+  const renderDrainButton = (text: string) =>
+    deadline === '0s' ? (
+      <ConfirmButton text={text} disabled={busy} act={drain} />
+    ) : (
+      <ActionButton act={drain}>{text}</ActionButton>
+    );
 
   if (node.state === 'lost')
     return (
@@ -68,8 +71,9 @@ export function NodeActions({
           </option>
         ))}
       </select>
-      {renderDrainButton()}
-      {isDraining && <ActionButton act={undrain}>Undrain</ActionButton>}
+      {isDraining && deadline !== '' && renderDrainButton('Set deadline')}
+      {/* Undrain takes the place of Drain, and so keeps the keyboard's focus. */}
+      {isDraining ? <ActionButton act={undrain}>Undrain</ActionButton> : renderDrainButton('Drain')}
       <ErrorMessage error={error} />
     </div>
   );

@@ -5,6 +5,7 @@ import { uniqueById } from '../../api.js';
 import { Ago, ErrorMessage, PageLink, Section, State, TaskLink } from '../../components/common.js';
 import { type Column, Table } from '../../components/table.js';
 import { TaskName } from '../../components/task-name.js';
+import { StateOnLostNode } from '../../components/task-state.js';
 import { usageColumns, useUsage } from '../../components/usage.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
@@ -84,10 +85,9 @@ const STATE_COLUMN: Column<TaskView> = {
     </>
   ),
 };
-/** Nobody knows what still runs on a lost node, whatever its worker has last reported. */
 const UNKNOWN_STATE_COLUMN: Column<TaskView> = {
   title: 'State',
-  cell: () => <State of="lost">unknown: the node is lost</State>,
+  cell: () => <StateOnLostNode />,
 };
 const DURATION_COLUMN: Column<TaskView> = {
   title: 'For',

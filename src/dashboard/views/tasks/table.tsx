@@ -3,12 +3,12 @@
 import { useMemo, useRef } from 'preact/hooks';
 import { UNDO_LABELS } from '../../../model/steps/undo.js';
 import { getShownAttempt, getShownLimit } from '../../../model/tasks/attempts.js';
-import { getCondition } from '../../../model/tasks/condition.js';
 import { summarizeError } from '../../../model/tasks/error-text.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { ActionButton } from '../../components/action-button.js';
-import { Ago, ErrorMessage, State } from '../../components/common.js';
+import { Ago, ErrorMessage } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';
+import { TaskState } from '../../components/task-state.js';
 import { useAction } from '../../hooks.js';
 import { type Caller, can } from '../../rights.js';
 import { linkTo } from '../../router.js';
@@ -117,7 +117,7 @@ function Status({
   return (
     <td class="status">
       <div>
-        <State of={getCondition(task)} />
+        <TaskState task={task} />
         {note !== null && (
           <span class="quiet" title={isDelayed(task) ? formatDateTime(dueAt(task)) : undefined}>
             {note}

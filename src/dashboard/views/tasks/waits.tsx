@@ -21,7 +21,7 @@ export function OpenWaits({
   readonly refresh: () => void;
 }) {
   const act = useAction(refresh);
-  const [signal, setSignal] = useState<string | null>(null);
+  const [answered, setAnswered] = useState<CheckpointView | null>(null);
   const wake = (name: string) =>
     write('wakeTask', { params: { id }, body: { name } }).catch(
       acceptRejectedRepeat('notSleeping'),
@@ -37,7 +37,7 @@ export function OpenWaits({
               {until !== null && `, ${describeEnd(kind, until)}`}
             </span>
             {canAct && kind === 'wait' && (
-              <button type="button" class="first" onClick={() => setSignal(name)}>
+              <button type="button" class="first" onClick={() => setAnswered(waits[index] ?? null)}>
                 Send signal
               </button>
             )}
@@ -52,12 +52,12 @@ export function OpenWaits({
         ))}
       </ul>
       <ErrorMessage error={act.error} />
-      {signal !== null && (
+      {answered !== null && (
         <SignalDialog
           id={id}
-          name={signal}
+          wait={answered}
           onClose={() => {
-            setSignal(null);
+            setAnswered(null);
             refresh();
           }}
         />

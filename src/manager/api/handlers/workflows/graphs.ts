@@ -226,6 +226,25 @@ interface StagedMember {
 /** Returns undefined for a task outside the workflow. */
 type MemberFinder = (id: string) => StagedMember | undefined;
 
+/** The members that a stage's last retry has left alone would stretch its times over the idle time. */
+function selectLatestRun(group: readonly Member[]): readonly Member[] {
+  const queuedTimes = group.map(({ queuedAt }) => queuedAt);
+  const lastQueuedAt = pickTime(queuedTimes, Math.max) ?? 0;
+  return group.filter(({ finishedAt }) => finishedAt === null || finishedAt >= lastQueuedAt);
+}
+
+/**
+ * When the first of these members became ready, and when the first started. The start of a retried
+ * array may be that of an element from before the retry. Finding the retried elements would take a
+ * read of each element, so such an array counts as started once it is ready.
+ */
+function findStartTimes(members: readonly Member[], readyTimes: readonly (number | null)[]) {
+  const startTimes = members.map(({ startedAt, queuedAt }, index) =>
+    startedAt !== null && startedAt < (queuedAt ?? 0) ? (readyTimes[index] ?? null) : startedAt,
+  );
+  return { readyAt: pickTime(readyTimes, Math.min), startedAt: pickTime(startTimes, Math.min) };
+}
+
 /**
  * Returns the other stages that a stage depends on, and the time at which each of its members
  * became ready to run. That time is null while the member still waits for a dependency.
@@ -275,7 +294,9 @@ function toStages(
 function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
   const first = group[0] as Member;
   const isGroup = group.length > 1;
-  const { conditions, readyTimes } = followDependencies(group, first.id, find);
+  const { conditions } = followDependencies(group, first.id, find);
+  const latestRun = selectLatestRun(group);
+  const { readyTimes } = followDependencies(latestRun, first.id, find);
 
   const counts = { ...NO_COUNTS };
   for (const { state } of group) counts[state]++;
@@ -287,7 +308,7 @@ function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
   const areAllRetrying = unfinished.length > 0 && unfinished.every(({ retrying }) => retrying);
 
   const notRun = group.filter((member) => member.notRun === 1).length;
-  const timesOf = (name: 'startedAt' | 'finishedAt') => group.map((member) => member[name]);
+  const endTimes = group.map(({ finishedAt }) => finishedAt);
   return {
     id: first.id,
     lastId: (group.at(-1) as Member).id,
@@ -300,8 +321,7 @@ function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
     ...(areAllRetrying && { retrying: true as const }),
     failedTask: group.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null,
     ...(notRun > 0 && { notRun }),
-    readyAt: pickTime(readyTimes, Math.min),
-    startedAt: pickTime(timesOf('startedAt'), Math.min),
-    finishedAt: unfinished.length > 0 ? null : pickTime(timesOf('finishedAt'), Math.max),
+    ...findStartTimes(latestRun, readyTimes),
+    finishedAt: unfinished.length > 0 ? null : pickTime(endTimes, Math.max),
   };
 }

@@ -1,0 +1,27 @@
+/** A service remembers which of its versions have failed. */
+
+import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.js';
+import t from '../../../../support/exact-tap.js';
+import { Rollout } from '../../../../support/probation/rollout.js';
+
+const failUpdate = (rollout: Rollout): Rollout =>
+  rollout.update().change({ failure: 'no progress' }).complete();
+
+t.test('a failed version is remembered through later rollouts, until it succeeds', async (t) => {
+  const rollout = failUpdate(new Rollout()).update().update().complete();
+  t.same(rollout.service.failedVersions, [2], 'version 3 was only abandoned');
+
+  t.same(rollout.rollBack('mailer', 2).complete().service.failedVersions, []);
+});
+
+t.test('a failed version is forgotten when the service drops it', async (t) => {
+  const rollout = failUpdate(new Rollout());
+  while (rollout.service.versions.some(({ number }) => number === 2)) rollout.update().complete();
+  t.same(rollout.service.failedVersions, []);
+});
+
+t.test('nothing is recorded before the upgrade is finished', async (t) => {
+  const rollout = new Rollout();
+  rollout.state.version = OLDEST_PEER_VERSION;
+  t.notOk('failedVersions' in failUpdate(rollout).update().service);
+});

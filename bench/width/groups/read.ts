@@ -1,0 +1,142 @@
+/** Lists, searches, single tasks and events. */
+import assert from 'node:assert/strict';
+import { must } from '../../../src/model/util/invariant.js';
+import type { Queue } from '../bull.js';
+import {
+  countLines,
+  type Group,
+  inParallel,
+  type Measure,
+  type Order,
+  repeat,
+  withPrepared,
+  type Yardstick,
+} from '../rows.js';
+import type { Site } from '../site.js';
+
+async function work(input: Order): Promise<{ sent: string }> {
+  if (input.order % 10 === 7) throw new Error(`order ${input.order} has no address`);
+  return { sent: input.to };
+}
+
+async function readJobs(queue: Queue, ...states: string[]): Promise<void> {
+  for (const state of states) {
+    let from = 0;
+    while ((await queue.getJobs([state], from, from + 999)).length > 0) from += 1000;
+  }
+}
+
+async function readPages(site: Site): Promise<void> {
+  let cursor: string | null = '';
+  while (cursor !== null) {
+    const after: string = cursor === '' ? '' : `&cursor=${encodeURIComponent(cursor)}`;
+    ({ cursor } = JSON.parse(await site.http(`/v1/tasks?queue=work&limit=1000${after}`)));
+  }
+}
+
+async function readEvents(site: Site, count: number): Promise<void> {
+  let read = 0;
+  for await (const _ of site.client.events({ since: 1 })) if (++read === count) break;
+}
+
+export const read: Group = async ({ site, bull, scaled }) => {
+  const { client } = site;
+  const [total, pending, single] = [scaled(30_000), scaled(10_000), scaled(2000)];
+
+  const ids = await site.fill('work', total, (at) => ({
+    maxAttempts: 1,
+    labels: { order: `${at}` },
+  }));
+  await site.drain('work', work);
+  const lastPending = must((await site.fill('nobody', pending)).at(-1), 'a task is pending');
+  site.writeFile('ids', ids.slice(0, single).join('\n'));
+
+  const inBull = withPrepared(async () => {
+    const done = bull.queue('work', { streams: { events: { maxLen: total * 10 } } });
+    await bull.fill(done, total);
+    await bull.drain(done, ({ data }) => work(data));
+    const waiting = bull.queue();
+    await bull.fill(waiting, pending);
+    return { done, waiting };
+  });
+  const getJobs = inBull(({ done }) => readJobs(done, 'completed', 'failed'));
+  const counts = inBull(({ done }) => done.getJobCounts(), 50);
+  const getJob = (callers: number): Yardstick =>
+    inBull(({ done }) => inParallel(single, callers, (at) => done.getJob(`${at + 1}`)));
+  const getJobAlone = getJob(1);
+  const readStream = inBull(() =>
+    bull.withRedis(async (redis) => {
+      let from = '-';
+      for (let count = 0; count < total; count += 1000) {
+        const page = await redis.xrange('bull:work:events', from, '+', 'COUNT', 1000);
+        from = `(${page.at(-1)?.[0]}`;
+      }
+    }),
+  );
+
+  const list =
+    (filter: object, count: number): Measure =>
+    async () =>
+      assert.equal((await client.listTasks(filter)).length, count);
+  const printAll =
+    (line: string): Measure =>
+    async () =>
+      assert.ok(countLines(await site.cli(line.split(' '))) >= total);
+  const getTask =
+    (callers: number): Measure =>
+    () =>
+      inParallel(single, callers, (at) => client.getTask(must(ids[at], 'each order has an id')));
+
+  return [
+    [`list ${total} tasks, SDK`, list({ queue: 'work' }, total), getJobs],
+    [`list ${total} tasks, HTTP`, () => readPages(site), getJobs],
+    [
+      `list ${total} tasks, Python`,
+      () => site.python(`assert len(client.list_tasks(queue="work")) == ${total}`),
+      getJobs,
+    ],
+    [
+      `list ${total} tasks, quorate tasks --json`,
+      printAll('tasks --queue work --limit 0 --json'),
+      getJobs,
+    ],
+    [`list ${total} tasks, quorate tasks`, printAll('tasks --queue work --limit 0'), getJobs],
+    [
+      `list ${pending} pending tasks, SDK`,
+      list({ queue: 'nobody' }, pending),
+      inBull(({ waiting }) => readJobs(waiting, 'waiting')),
+    ],
+    [
+      'a page of 50 tasks, HTTP',
+      repeat(20, () => site.http('/v1/tasks?queue=work&limit=50')),
+      inBull(({ done }) => done.getJobs(['completed'], 0, 49), 20),
+    ],
+    ["a queue's counts, SDK", repeat(50, () => client.queues.get('work')), counts],
+    ["the dashboard's overview", repeat(50, () => site.http('/v1/overview')), counts],
+    ["the dashboard's chart", repeat(50, () => site.http('/v1/throughput')), counts],
+    ['explain the last pending task, SDK', repeat(20, () => client.explain(lastPending)), counts],
+    [`${single} getTask in turn, SDK`, getTask(1), getJobAlone],
+    [`${single} getTask from 64 callers, SDK`, getTask(64), getJob(64)],
+    [
+      `${single} get_task in turn, Python`,
+      () => site.python('for id in ids: client.get_task(id)', 'ids = open("ids").read().split()'),
+      getJobAlone,
+    ],
+    ['search a text, SDK', list({ queue: 'work', text: 'user900@' }, 1), getJobs],
+    [
+      'search a text in any case, SDK',
+      list({ queue: 'work', text: 'USER900@', ignoreCase: true }, 1),
+      getJobs,
+    ],
+    [
+      'group the failures, SDK',
+      async () => assert.equal((await client.getErrorGroups()).groups.length, 1),
+      inBull(({ done }) => readJobs(done, 'failed')),
+    ],
+    ['quorate failures', () => site.cli(['failures']), site.bareNode],
+    [`read ${total} events, SDK`, () => readEvents(site, total), readStream],
+    [`quorate audit, ${total} lines`, printAll(`audit --all --limit ${total}`), readStream],
+    ['quorate audit', () => site.cli(['audit']), site.bareNode],
+    ['quorate events', () => site.cli(['events', '--type', 'task.failed']), site.bareNode],
+  ];
+};

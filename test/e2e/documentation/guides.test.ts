@@ -99,13 +99,7 @@ t.test(
     const sources: string[] = [];
     mkdirSync(join(folder, 'programs'), { recursive: true });
     const examples = [...getExamples('docs/guides/handlers.md'), ...getExamples('README.md')];
-    t.same(examples.map(([name]) => name).sort(), [
-      'answer.mts',
-      'app.ts',
-      'jobs.ts',
-      'resize.mts',
-      'worker.ts',
-    ]);
+    t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
     for (const [name, text] of examples) {
       const source = join(folder, 'programs', name);
       writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));

@@ -46,11 +46,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/recovery/way-back.test.ts':
     /^docs\/operations\/alerts.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
-    /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
-  'run by test/e2e/package/readme.long.ts':
-    /^README.md, (Install|Three managers, .*|More examples|A job|A workflow|A service):/,
-  'run by test/e2e/installer/lifecycle.long.ts, with a file of its own':
-    /^README.md, A cluster on your servers:/,
+    /^(README.md, Quorate:|docs\/internals\/releasing.md,)/,
+  'run by test/e2e/package/readme.long.ts': /^README.md, (Install|Three managers, .*|A job):/,
   'run by test/e2e/package/sources.long.ts, with a URL of its own': /^README.md, From a git URL:/,
   'run by test/e2e/package/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
@@ -196,7 +193,7 @@ t.test('the demo of README.md starts, with a dashboard and tasks', async (t) => 
   const port = await freePort(new Set(), null);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
   await follow(terminal, 'README.md', {
-    heading: 'A cluster on your machine',
+    heading: 'The dashboard',
     replace: { 'npx ': '', 'quorate dev': `quorate dev --port ${port}` },
   });
   await t.resolves(waitFor('tasks', async () => (await terminal.run('quorate ls --json')) !== ''));

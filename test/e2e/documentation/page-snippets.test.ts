@@ -131,8 +131,8 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   await terminal.run('quorate init --data-dir unused --out manager-token');
 
   for (const { page, text } of blocksIn('yaml')) {
-    // readme.long.ts and page-commands.test.ts run these.
-    if (['README.md', 'docs/guides/workflows.md'].includes(page)) continue;
+    // page-commands.test.ts runs these.
+    if (page === 'docs/guides/workflows.md') continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/operations/monitoring.md')
       promtool(t, ['check', 'config', '--syntax-only', file]);

@@ -21,22 +21,12 @@ import { Job } from './job.js';
 t.setTimeout(600_000);
 
 const README = BLOCKS.filter(({ page }) => page === 'README.md');
-const EXAMPLES = ['A job', 'More examples', 'A workflow', 'A service', 'A stream'];
 
 const toCommands = (text: string): string[] =>
   text
     .trim()
     .split('\n')
     .map((line) => line.replace(/ {2,}#.*/, ''));
-
-/** The elements of an array run in parallel, so their lines come in any order. */
-const sortShards = (output: string): string =>
-  output.replace(/(?:^\w+:\d+ \| .*\n)+/gm, (lines) =>
-    lines
-      .split(/(?<=\n)/)
-      .sort()
-      .join(''),
-  );
 
 const skip = await skipIfDefaultPortsAreTaken();
 
@@ -51,11 +41,7 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
     t.teardown(() => job.stop('SIGINT'));
     return job;
   };
-  const run = async (command: string): Promise<string> => {
-    const job = start(command);
-    if (!command.includes('quorate agent')) return job.finish();
-    return job.until('the agent', () => /^agent \S+ serves/m.test(job.stdout) && job.stdout);
-  };
+  const run = (command: string): Promise<string> => start(command).finish();
   const getBlocks = (title: string): string[] =>
     README.filter(({ heading }) => heading === title).map(({ text }) => text);
   chmodSync(home, 0o755);
@@ -79,26 +65,9 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   cluster.pressEnter();
   await cluster.finish();
 
-  // Compare each `text` block, and run each `sh` block. Any other block is a file, whose name is in
-  // the comment on its first line.
-  const compared: string[] = [];
-  let output = '';
-  for (const { heading, language, text } of README) {
-    if (!EXAMPLES.includes(heading)) continue;
-    if (language === 'text') {
-      t.match(sortShards(output), toPattern(text), heading);
-      compared.push(heading);
-    } else if (language === 'sh')
-      for (const command of toCommands(text)) output = await run(command);
-    else writeFileSync(join(project, /^(?:#|\/\/) (\S+)\n/.exec(text)?.[1] as string), text);
-  }
-  t.same(compared, ['A job', 'A workflow', 'A service']);
-  t.equal(await run('npx tsx answer.mts'), 'Hello\nAda\n', 'A stream');
-
-  // The last shell block has printed the addresses of its service's two instances.
-  const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
-  const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
-  t.same(await Promise.all(responses), ['hello', 'hello']);
+  const [job = '', command = '', printed = ''] = getBlocks('A job');
+  writeFileSync(join(project, 'resize.mts'), job);
+  t.match(await run(command), toPattern(printed), 'A job');
 
   await expectCleanupAfterCtrlC(t, project);
 
@@ -110,7 +79,7 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   const exited = once(watcher, 'exit');
   t.teardown(() => watcher.kill() && exited);
 
-  output = '';
+  let output = '';
   for (const stream of [watcher.stdout, watcher.stderr])
     stream.on('data', (text) => {
       output += text;

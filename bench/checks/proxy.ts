@@ -1,5 +1,5 @@
 /**
- * Three managers behind one process of nginx, which has the block of docs/operations/hosting.md and
+ * Three managers behind one process of nginx, which has the block of docs/operations/setup.md#behind-one-url and
  * Debian's 768 connections. One client holds many `run` calls, callers without a token send bodies,
  * and every 17th task of a backlog misses the same deadline. Exits with 1 after an election or a
  * failed call. With `--failover` the leader is then killed, before the remaining runs finish.

@@ -1,4 +1,4 @@
-# Alerts and recording rules for Quorate. docs/operations/metrics.md says how Prometheus finds the targets, docs/operations/alerts.md what to do about each alert.
+# Alerts and recording rules for Quorate. docs/operations/monitoring.md#prometheus says how Prometheus finds the targets, docs/operations/alerts.md what to do about each alert.
 # Check a change with: promtool test rules quorate.test.yml
 #
 # The managers decide what is a problem, and QuorateProblem passes on their verdict. Add another rule only for something

@@ -1,5 +1,5 @@
 # Traefik serves the `route` of every service over HTTPS, with a certificate from Let's Encrypt.
-# The guide is docs/guides/load-balancing.md.
+# The guide is docs/guides/networks.md#load-balancing.
 #
 #   Variables  ACME_EMAIL. Optional: ACME_SERVER, TRAEFIK_IMAGE, and QUORATE_MANAGERS if Traefik
 #              must reach the managers at other addresses than the cluster lists.

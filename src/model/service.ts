@@ -1,5 +1,5 @@
 /*
- * The records of services (docs/reference/service-rules.md). A service keeps a number of *replicas*
+ * The records of services (docs/guides/services.md). A service keeps a number of *replicas*
  * running. Each run of a replica is an *instance*, which is a task with a single attempt.
  *
  * Suppose that a user changes the image of a service:

@@ -1,7 +1,7 @@
 /**
  * What is filled into a run: the parameters of a workflow and the values of a matrix
  * (docs/guides/workflows.md#parameters), and the references of a service
- * (docs/reference/service-rules.md#references).
+ * (docs/reference/service-fields.md#references).
  */
 
 import type { Matrix, ParameterValues } from './task.js';

@@ -1,5 +1,5 @@
 /**
- * The limits for running commands in instances (docs/guides/exec.md). Clients, managers and workers
+ * The limits for running commands in instances (docs/guides/services.md#run-a-command-in-an-instance). Clients, managers and workers
  * must agree on them.
  */
 

@@ -551,17 +551,17 @@ export const ERRORS: Record<CliCode, Entry> = {
   applyFailed: [
     'startup',
     'A bug: applying a log entry threw an error',
-    'Follow the [runbook](../operations/runbook.md#a-command-cannot-be-applied), and report the bug',
+    'Follow the [runbook](../operations/alerts.md#a-command-cannot-be-applied), and report the bug',
   ],
   stateEncodingFailed: [
     'startup',
     'A bug: encoding the state for the disk threw an error',
-    'Follow the [runbook](../operations/runbook.md#the-state-cannot-be-written), and report the bug',
+    'Follow the [runbook](../operations/alerts.md#the-state-cannot-be-written), and report the bug',
   ],
   controllerFailed: [
     'startup',
     'A bug: a controller of the leader threw an error',
-    'Follow the [runbook](../operations/runbook.md#a-controller-fails), and report the bug',
+    'Follow the [runbook](../operations/alerts.md#a-controller-fails), and report the bug',
   ],
   clusterExists: [
     'startup',

@@ -12,7 +12,7 @@ t.setTimeout(120_000);
 
 const INTRO = `# Metric reference
 
-Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](../operations/metrics.md) explains how to scrape them. The tables have the [stable](../stability.md) metrics. The internal metrics are only named here, and the output of \`/metrics\` describes them.`;
+Managers and workers also export prom-client's standard process and Node.js metrics. [Monitoring](../operations/monitoring.md#prometheus) explains how to scrape them. The tables have the [stable](../stability.md) metrics. The internal metrics are only named here, and the output of \`/metrics\` describes them.`;
 
 const RULES_AND_DASHBOARD = ['deploy/prometheus/quorate.rules.yml', 'deploy/grafana/quorate.json']
   .map((path) => readFileSync(join(packageRoot(), path), 'utf8'))

@@ -124,7 +124,7 @@ const remove = (): Command =>
     async (client, name) => {
       await client.managers.delete(name);
       warnOfTwoVoters(await waitForRole(client, name, []));
-      const text = `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
+      const text = `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/restore.md#a-managers-disk-was-stolen`;
       return { view: { name, removed: true }, text };
     },
   );

@@ -21,7 +21,7 @@ export interface ApplicationView {
   readonly volumes: string[];
 }
 
-/** The options of `client.apply` (docs/guides/applications.md). */
+/** The options of `client.apply` (docs/guides/services.md#applications). */
 export interface ApplyOptions {
   /** Only returns what would change. */
   readonly dryRun?: boolean | undefined;
@@ -83,7 +83,7 @@ export class ApplicationsApi {
   }
 
   /**
-   * The application's last 20 deployments, newest first (docs/reference/deployment-rules.md).
+   * The application's last 20 deployments, newest first.
    * @throws QuorateError applicationNotFound.
    */
   listDeployments(name: string): List<DeploymentView> {

@@ -333,7 +333,7 @@ export const TASK_ROWS = {
     default: false,
     description:
       'Ensures that two attempts of the task never run at the same time, even during a network partition. Only for programs and containers',
-    see: 'exclusive.md',
+    see: 'attempts.md#exclusive-tasks',
     traits: ['service'],
   }),
   leaseDuration: option(duration({ min: '1s', max: formatExactDuration(MAX_LEASE_DURATION_MS) }), {

@@ -1,5 +1,5 @@
 /**
- * The variable `${cluster.managers}` (docs/reference/service-rules.md#variables).
+ * The variable `${cluster.managers}` (docs/reference/service-fields.md#variables).
  *
  * Suppose that a service has `QUORATE_MANAGERS: ${cluster.managers}`, and its cluster is restored
  * on machines with other addresses. The new instances must get the new addresses, although nobody

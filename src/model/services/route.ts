@@ -1,4 +1,4 @@
-/** The route of a service: which requests a proxy sends to it (docs/guides/load-balancing.md). */
+/** The route of a service: which requests a proxy sends to it (docs/guides/networks.md#load-balancing). */
 
 import type { ClusterTime } from '../time.js';
 import { getOrCreate } from '../util/multimap.js';

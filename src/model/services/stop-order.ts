@@ -1,6 +1,6 @@
 /*
  * Of the instances that stop together on one node, dependents stop first
- * (docs/reference/service-rules.md#stop-order).
+ * (docs/reference/service-fields.md#fields).
  */
 
 /** An instance on a node. */

@@ -1,6 +1,6 @@
 /*
  * Questions about the attempts of a task: whether an attempt must stop, whether it counts towards
- * `maxAttempts`, and whether another attempt may follow (docs/reference/attempt-rules.md).
+ * `maxAttempts`, and whether another attempt may follow (docs/guides/attempts.md).
  *
  * Some outcomes are *free*, which means that they use up no attempt. For example, a handler that is
  * suspended during attempt 2 will later continue as attempt 2. The task's list `attempts` then has

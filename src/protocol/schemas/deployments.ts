@@ -1,4 +1,4 @@
-/** The schemas for the deployments of applications (docs/reference/deployment-rules.md). */
+/** The schemas for the deployments of applications (src/model/deployment.ts). */
 
 import { type Static, Type } from 'typebox';
 import { DEPLOYMENT_STATES, FAILURE_CAUSES, KEPT_REASONS } from '../../model/deployment.js';

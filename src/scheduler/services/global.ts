@@ -6,7 +6,7 @@
  *
  * An instance on a node that is not a site, such as a draining node, is a *stray*.
  *
- * facts.ts explains the other terms. Rules: docs/reference/service-rules.md.
+ * facts.ts explains the other terms. Rules: docs/guides/services.md.
  */
 
 import {

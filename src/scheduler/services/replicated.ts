@@ -33,7 +33,7 @@
  *
  * `maxSurge` and `maxUnavailable` are the same bounds as in a Kubernetes Deployment.
  * targets.ts computes the numbers to aim at, stops.ts chooses the instances to stop, and placer.ts
- * chooses the nodes. facts.ts explains the terms. Rules: docs/reference/service-rules.md.
+ * chooses the nodes. facts.ts explains the terms. Rules: docs/guides/services.md.
  */
 
 import { type ObservedInstance, wasStable } from '../../cluster/queries/services/services.js';

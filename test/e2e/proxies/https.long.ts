@@ -1,5 +1,5 @@
 /**
- * deploy/traefik/traefik.yaml, applied as in docs/guides/load-balancing.md, with a real Traefik and
+ * deploy/traefik/traefik.yaml, applied as in docs/guides/networks.md#load-balancing, with a real Traefik and
  * Pebble.
  *
  * Pebble is a certificate authority for tests, which stands in for Let's Encrypt. `commands` are

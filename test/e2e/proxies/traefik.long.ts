@@ -1,5 +1,5 @@
 /**
- * A real Traefik, configured as in docs/guides/load-balancing.md, sends load to a service of programs and one of
+ * A real Traefik, configured as in docs/guides/networks.md#load-balancing, sends load to a service of programs and one of
  * containers. There are three managers, and each node has its own network and engine.
  */
 import { existsSync } from 'node:fs';

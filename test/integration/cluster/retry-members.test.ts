@@ -1,5 +1,5 @@
 /**
- * What the retry of a workflow, or of one member, runs again (docs/reference/workflow-rules.md).
+ * What the retry of a workflow, or of one member, runs again (docs/guides/workflows.md).
  * `drain` runs all that can run, lets the named tasks fail, and returns the ids in their order.
  */
 import type { CommandOf } from '../../../src/model/command.js';

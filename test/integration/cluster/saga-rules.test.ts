@@ -1,5 +1,5 @@
 /**
- * The rules for the retry of a saga (docs/reference/step-rules.md), each in a story in which no
+ * The rules for the retry of a saga (docs/guides/steps.md), each in a story in which no
  * other rule gives the same answer. The parent is `a`, and its first child is `w:0`.
  * refusals/sagas.test.ts compares cluster versions, and sdk/steps/sagas.test.ts has real handlers.
  */

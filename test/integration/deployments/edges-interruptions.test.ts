@@ -1,5 +1,5 @@
 /**
- * The rare cases of the rules 16 to 23, 32 and 33 of docs/reference/deployment-rules.md.
+ * The rare cases of the rules 16 to 23, 32 and 33 of src/model/deployment.ts.
  * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 

@@ -1,4 +1,4 @@
-/** Broken versions are rolled back, and no job fails (docs/reference/probation-rules.md). */
+/** Broken versions are rolled back, and no job fails (src/model/services/probation.ts). */
 
 import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
 import { batched } from '../../../src/worker/executors/handler/batches/batched.js';

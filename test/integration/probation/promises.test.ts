@@ -1,4 +1,4 @@
-/** Good releases go through, and probation changes no promise (docs/reference/probation-rules.md). */
+/** Good releases go through, and probation changes no promise (src/model/services/probation.ts). */
 
 import { z } from 'zod';
 import { hasFailedOnNew } from '../../../src/model/services/probation.js';

@@ -1,4 +1,4 @@
-/** The old version may be the broken version (docs/reference/probation-rules.md). */
+/** The old version may be the broken version (src/model/services/probation.ts). */
 
 import assert from 'node:assert/strict';
 import { hashString } from '../../../src/cluster/state/util/id-hash.js';

@@ -1,4 +1,4 @@
-/** On which version each try of a failing step runs (docs/reference/probation-rules.md). */
+/** On which version each try of a failing step runs (src/model/services/probation.ts). */
 
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
 import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';

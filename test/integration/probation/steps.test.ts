@@ -1,4 +1,4 @@
-/** Probation of handlers with steps (docs/reference/probation-rules.md). */
+/** Probation of handlers with steps (src/model/services/probation.ts). */
 
 import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.js';
 import t from '../../support/exact-tap.js';

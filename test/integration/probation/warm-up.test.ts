@@ -1,4 +1,4 @@
-/** A cold process is not a bad version (docs/reference/probation-rules.md). */
+/** A cold process is not a bad version (src/model/services/probation.ts). */
 
 import t, { type Test } from '../../support/exact-tap.js';
 import { containing } from '../../support/pattern.js';

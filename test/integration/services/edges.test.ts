@@ -1,5 +1,5 @@
 /**
- * The rules of docs/reference/service-rules.md, in cases where two problems occur together. A
+ * The rules of docs/guides/services.md, in cases where two problems occur together. A
  * "writer" is an instance with a writable mount that is not shared. The program `slow` never
  * becomes healthy, and the program `crash` exits at once.
  *

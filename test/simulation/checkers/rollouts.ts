@@ -31,7 +31,7 @@ const countHealthy = (live: readonly Live[]): number =>
   live.filter((each) => each.isHealthy).length;
 const getDefinition = ({ spreadBy, update, route }: Service) => ({ spreadBy, update, route });
 
-/** Checks the five rules of docs/reference/service-rules.md. */
+/** Checks the five rules of src/cluster/commands/services/rollouts.ts. */
 export class RolloutChecker {
   readonly stats = { silent: 0, unhealthy: 0, hopeless: 0, writerStarts: 0, volumeStarts: 0 };
   #last = new Map<string, Snapshot>();

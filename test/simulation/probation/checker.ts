@@ -1,5 +1,5 @@
 /*
- * The promises of probation about single jobs (docs/reference/probation-rules.md). The checker sees
+ * The promises of probation about single jobs (src/model/services/probation.ts). The checker sees
  * only what a user would see: the calls of the job's code, and the task's view.
  */
 

@@ -1,5 +1,5 @@
 /*
- * A reference model of docs/reference/workflow-rules.md, with which tests compare the product.
+ * A reference model of docs/guides/workflows.md, with which tests compare the product.
  * `play` takes a list of actions, and returns which tasks may run and how the others have ended.
  * The model imports nothing and keeps no indexes. It knows neither purges nor restarts, because
  * those must not change any outcome.

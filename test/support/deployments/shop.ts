@@ -2,7 +2,7 @@
  * The application `shop` on a ServiceCluster, which is a real manager with fake workers in virtual
  * time. A migration runs until the test ends it. The program `crash` exits at once, and the program
  * `slow` never becomes healthy. The names of the tests begin with the numbers of their rules in
- * docs/reference/deployment-rules.md.
+ * src/model/deployment.ts.
  */
 
 import type { DeploymentState } from '../../../src/model/deployment.js';

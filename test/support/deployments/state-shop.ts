@@ -1,6 +1,6 @@
 /**
  * The application `shop` on a StateCluster. Its files are built with the functions of shop.ts. The
- * titles of the tests begin with the numbers of their rules in docs/reference/deployment-rules.md.
+ * titles of the tests begin with the numbers of their rules in src/model/deployment.ts.
  */
 
 import { findBeforeRollout } from '../../../src/cluster/queries/services/rollout-gates.js';

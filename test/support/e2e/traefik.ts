@@ -33,7 +33,7 @@ function readShipped(name: string): string {
 }
 
 /**
- * Starts a Traefik for plain HTTP, as "Your own Traefik" in docs/guides/load-balancing.md says, and
+ * Starts a Traefik for plain HTTP, as "Your own Traefik" in docs/guides/networks.md#load-balancing says, and
  * returns the address of its entry point. `folder` has the files of `quorate prometheus`.
  */
 export async function startTraefik(

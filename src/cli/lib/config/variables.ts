@@ -1,6 +1,6 @@
 /**
  * Fills variables into the file of `quorate apply`, with the syntax of Docker Compose
- * (docs/reference/service-rules.md#variables):
+ * (docs/reference/service-fields.md#variables):
  *
  * - `${NAME}` is the value, and fails if the variable is not set.
  * - `${NAME-operand}` falls back to the operand, and `${NAME?operand}` fails with it as the

@@ -8,7 +8,7 @@
  * so above such a task, the search only asks whether an ancestor has discarded its work. A task whose
  * retry only undoes it needs no search.
  *
- * Rules: docs/reference/step-rules.md#children-in-a-bulk-retry.
+ * Rules: docs/guides/managing-tasks.md#dead-letters-retrying-failed-tasks.
  */
 
 import type { TaskId } from '../../../model/ids.js';

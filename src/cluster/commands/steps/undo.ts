@@ -14,7 +14,7 @@
  * When an irreversible step succeeds, the steps so far can no longer be undone. The field is then
  * removed, until a later step declares an `undo`.
  *
- * Rules: docs/reference/step-rules.md#undoing. Reasons: docs/decisions/steps.md.
+ * Rules: docs/guides/sagas.md. Reasons: docs/decisions/steps.md.
  */
 
 import { UNDO_FAILED } from '../../../model/steps/undo.js';

@@ -13,7 +13,7 @@
  * 5. The node's breaker, which counts the errors that may be retried, except on probation
  *    (circuit-breaker.ts).
  *
- * Rules: docs/reference/attempt-rules.md and docs/reference/probation-rules.md.
+ * Rules: docs/guides/attempts.md and src/model/services/probation.ts.
  */
 
 import { variantOf } from '../../../model/node.js';

@@ -6,7 +6,7 @@
  *
  * A member that only reacts to failures, such as a refund that has failed itself, needs no choice.
  *
- * Rules: docs/reference/workflow-rules.md.
+ * Rules: docs/guides/workflows.md.
  */
 
 import type { CommandOf, Outcome } from '../../../model/command.js';

@@ -1,5 +1,5 @@
 /*
- * Finds the queues that stand still (docs/reference/queue-rules.md#stalled-queues).
+ * Finds the queues that stand still (src/manager/leadership/queues/stall-watch.ts).
  *
  * Suppose that a handler without a timeout waits for a response that never comes. One attempt after
  * another hangs, until those attempts occupy every slot. Nothing fails, and the backlog grows.

@@ -1,5 +1,5 @@
 /**
- * What the retry of a limited caller may set in motion (docs/operations/teams.md#retries), on the
+ * What the retry of a limited caller may set in motion (docs/operations/tls.md#retries), on the
  * state alone. The team has the queue `work`. retry-rights.test.ts has real tokens and workers.
  */
 import type { CommandOf } from '../../../../src/model/command.js';

@@ -1,4 +1,4 @@
-/** Steps with the option `irreversible` (docs/guides/steps.md#irreversible-steps). */
+/** Steps with the option `irreversible` (docs/guides/sagas.md#irreversible-steps). */
 import type { HandlerContext, StepContext } from '../../../../src/index.js';
 import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../support/exact-tap.js';

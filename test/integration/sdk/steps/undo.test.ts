@@ -1,4 +1,4 @@
-/** Steps that declare their `undo` (docs/reference/step-rules.md#undoing). */
+/** Steps that declare their `undo` (docs/guides/sagas.md). */
 import pLimit from 'p-limit';
 import {
   type HandlerContext,

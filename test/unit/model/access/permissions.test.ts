@@ -1,4 +1,4 @@
-/** The roles and scopes of docs/operations/teams.md, as tables over the functions that decide. */
+/** The roles and scopes of docs/operations/tls.md#teams, as tables over the functions that decide. */
 
 import {
   ANONYMOUS,

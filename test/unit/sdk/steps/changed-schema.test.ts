@@ -1,4 +1,4 @@
-/** The rules of docs/reference/step-rules.md#changing-an-input-schema. */
+/** The rules of docs/guides/steps.md#versioning-changing-code-while-tasks-run. */
 import { z } from 'zod';
 import t, { type Test } from '../../../support/exact-tap.js';
 import { raise, start } from '../../../support/sdk/step-cluster.js';

@@ -5,7 +5,7 @@
  * its own, which may be empty. Without one, the step is refused before it runs.
  *
  * Two such steps still run: a step that may be the empty step after protected children
- * (docs/reference/step-rules.md#limitations-of-undoing), and a step that has had a try already. They
+ * (docs/guides/sagas.md#child-tasks), and a step that has had a try already. They
  * get an `undo` that fails, so that their failure leaves the undoing outstanding.
  */
 import { hasTaskRule } from '../../../../model/steps/task-rules.js';

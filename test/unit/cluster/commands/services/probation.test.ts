@@ -1,4 +1,4 @@
-/** The rules of docs/reference/probation-rules.md, in their order. */
+/** The rules of src/model/services/probation.ts, in their order. */
 
 import { isUnprovenFor } from '../../../../../src/cluster/queries/services/probation.js';
 import { DEFAULT_UPDATE } from '../../../../../src/model/service.js';

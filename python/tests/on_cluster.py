@@ -182,6 +182,26 @@ class Calls(unittest.TestCase):
                 client.signal(id, "go", 1)
             self.assertEqual([is_right, os.waitpid(pid, 0)[1], waiting.result().value], [True, 0, 1])
 
+    def test_async_submits_share_a_request_but_not_their_errors(self):
+        client.update_queue("one-place", max_pending=1)
+        options = [{"queue": "one-place", "delay": "1h"}] * 2 + [{"priority": "high"}] + [{}] * 200
+
+        async def main():
+            async with AsyncQuorateClient() as other:
+                calls = (other.submit("echo", n, **each) for n, each in enumerate(options))
+                return await asyncio.gather(*calls, return_exceptions=True)
+
+        results = asyncio.run(main())
+        [full] = [each for each in results[:2] if isinstance(each, QuorateError)]
+        self.assertEqual([full.code, full.retry_after], ["queueFull", 1])
+        self.assertEqual([results[2].code, results[2].path], ["invalidRequest", ["priority"]])
+        self.assertRegex(str(results[2]), r"^[^[]*priority")
+        self.assertEqual([client.wait_for(each.id).value for each in results[3:]], list(range(3, 203)))
+
+    def test_a_loop_of_waits(self):
+        tasks = client.submit_many({"name": "echo", "input": n} for n in range(300))
+        self.assertEqual([client.wait_for(task.id).value for task in tasks], list(range(300)))
+
     def test_many_waits_take_two_threads(self):
         async def main():
             async with AsyncQuorateClient() as other:

@@ -7,12 +7,10 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .._errors import QuorateError
 from ._client import QuorateClient
-from ._options import Duration, TaskOptions, to_limit
+from ._options import Duration, TaskOptions, TaskRequest, expand_submit, to_limit
 from ._streams import StreamEvent, StreamReader
-from ._tasks import Task, find_successor, require_value, wait_timeout_error
-from ._waits import Wait
+from ._tasks import Submitted, Task, find_successor, require_value, wait_timeout_error
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec, Self, Unpack
@@ -34,12 +32,7 @@ def _in_thread(
         session = client._session
 
         def run() -> _Value:
-            # During an outage, each call that waits for a thread would otherwise use a whole timeout.
-            silent_seconds = time.monotonic() - max(began, session.managers.answered_at)
-            if silent_seconds >= client._request_timeout:
-                raise QuorateError(
-                    "the call was not sent, because earlier ones got no answer", code="noLeader"
-                )
+            session.managers.check_answered_since(began)
             return method(client, *args, **kwargs)
 
         return await asyncio.wrap_future(session.threads.submit(run))
@@ -47,19 +40,12 @@ def _in_thread(
     return call
 
 
-async def _await_future(future: Future[_Value], id: str, timeout: float | None, began: float) -> _Value:
-    left = None if timeout is None else began + timeout - time.monotonic()
-    try:
-        return await asyncio.wait_for(asyncio.wrap_future(future), left)
-    except asyncio.TimeoutError:
-        raise wait_timeout_error(id, timeout) from None
-
-
 class AsyncQuorateClient:
     """QuorateClient for asyncio, with the same arguments and methods. It works in any event loop.
 
-    The client runs up to 16 calls at once, in its own threads. Waits and streams do not occupy any
-    of those threads. If you cancel a call, the cluster may still carry it out.
+    The client sends up to 16 requests at once, in its own threads. Submits that are waiting to be
+    sent share a request, but each has its own outcome. Waits and streams do not occupy any of those
+    threads. If you cancel a call, the cluster may still carry it out.
     """
 
     def __init__(
@@ -71,7 +57,6 @@ class AsyncQuorateClient:
     ) -> None:
         self._client = QuorateClient(managers, token, request_timeout=request_timeout)
 
-    submit = _in_thread(QuorateClient.submit)
     submit_many = _in_thread(QuorateClient.submit_many)
     list_tasks = _in_thread(QuorateClient.list_tasks)
     retry = _in_thread(QuorateClient.retry)
@@ -95,6 +80,15 @@ class AsyncQuorateClient:
     resume_schedule = _in_thread(QuorateClient.resume_schedule)
     run_schedule = _in_thread(QuorateClient.run_schedule)
     delete_schedule = _in_thread(QuorateClient.delete_schedule)
+
+    async def submit(
+        self, task: str | TaskRequest, /, input: Any = None, **options: Unpack[TaskOptions]
+    ) -> Submitted:
+        """See QuorateClient.submit."""
+        session = self._client._session
+        submitted = await session.submits.add(lambda: expand_submit(task, input, options))
+        session.waits.forget_snapshot(submitted.id)
+        return submitted
 
     async def run(
         self,
@@ -122,7 +116,21 @@ class AsyncQuorateClient:
         return await self._wait(id, seconds, time.monotonic())
 
     async def _wait(self, id: str, timeout: float | None, began: float) -> Task:
-        return await _await_future(self._client._session.waits.add(Wait(id)), id, timeout, began)
+        return await self._await_future(self._client._session.waits.wait_for(id), id, timeout, began)
+
+    async def _await_future(
+        self, future: Future[_Value], id: str, timeout: float | None, began: float
+    ) -> _Value:
+        if future.done():
+            return future.result()
+
+        left = None if timeout is None else began + timeout - time.monotonic()
+        try:
+            return await asyncio.wait_for(self._client._session.handover.wrap(future), left)
+        except asyncio.TimeoutError:
+            raise wait_timeout_error(id, timeout) from None
+        finally:
+            future.cancel()
 
     async def stream(
         self, id: str, *, follow: bool = True, timeout: Duration | None = None
@@ -131,7 +139,7 @@ class AsyncQuorateClient:
         seconds = to_limit(timeout)
         reader, began = StreamReader(self._client._session.streams, id, follow), time.monotonic()
         while not reader.is_done:
-            page = await _await_future(reader.request_page(), id, seconds, began)
+            page = await self._await_future(reader.request_page(), id, seconds, began)
             for event in reader.read_events(page):
                 yield event
 

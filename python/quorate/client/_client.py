@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._errors import QuorateError
 from ._connections import to_base_url
+from ._event_loops import Handover
 from ._managers import Managers
 from ._options import (
     Duration,
@@ -19,7 +20,7 @@ from ._options import (
     WorkflowOptions,
     WorkflowRequest,
     convert,
-    expand_task,
+    expand_submit,
     pack,
     require_booleans,
     to_limit,
@@ -27,10 +28,11 @@ from ._options import (
     to_seconds,
 )
 from ._queues import QueueLimits, convert_limits
+from ._read_ahead import ReadAheadWaits
 from ._streams import StreamEvent, StreamReader, StreamWaits
+from ._submit_batcher import SubmitBatcher
 from ._submit_many import submit_many
-from ._tasks import Submitted, Task, find_successor, require_value, to_task, wait_timeout_error
-from ._waits import TaskWaits, Wait
+from ._tasks import Submitted, Task, find_successor, require_value, to_submitted, to_task, wait_timeout_error
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -57,9 +59,11 @@ class _Session:
 
     def __init__(self, managers: Managers) -> None:
         self.managers = managers
-        self.waits = TaskWaits(managers)
+        self.waits = ReadAheadWaits(managers)
         self.streams = StreamWaits(managers)
         self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_ASYNC_CALLS, "quorate-client")
+        self.handover = Handover()
+        self.submits = SubmitBatcher(managers, self.threads, self.handover)
 
 
 class QuorateClient:
@@ -132,10 +136,8 @@ class QuorateClient:
             error.task_id = id
             raise
 
-        if not response:
-            # An earlier try has submitted the task, and the task has already finished.
-            return Submitted(id, existing=True)
-        return Submitted(response["id"], response["existing"])
+        self._session.waits.forget_snapshot(id)
+        return to_submitted(id, response)
 
     def submit(
         self, task: str | TaskRequest, /, input: Any = None, **options: Unpack[TaskOptions]
@@ -146,11 +148,7 @@ class QuorateClient:
         {"run": ["date"]}. Raises TypeError for an unknown option or a task of the wrong shape, and
         QuorateError: invalidRequest, taskConflict, taskFinished, uniqueConflict, queueFull, stateFull.
         """
-        if isinstance(task, str):
-            return self._submit("submitTask", expand_task({"name": task, "input": input, **options}))
-        if input is not None or options:
-            raise TypeError("the input and the options belong in the task, beside its name or run")
-        return self._submit("submitTask", expand_task(task))
+        return self._submit("submitTask", expand_submit(task, input, options))
 
     def submit_many(self, tasks: Iterable[TaskRequest]) -> list[Submitted]:
         """Submits tasks such as {"name": "resize", "input": "a.jpg"} in order, and returns a result for each.
@@ -159,7 +157,10 @@ class QuorateClient:
         tasks are independent: if some are rejected, the others are still stored. The call then
         raises TasksRejectedError, whose `results` say what has happened to each task.
         """
-        return submit_many(self._session.managers, tasks)
+        session = self._session
+        submitted = submit_many(session.managers, tasks)
+        session.waits.expect(submitted)
+        return submitted
 
     def run(
         self,
@@ -191,6 +192,9 @@ class QuorateClient:
         waiting longer cannot help, it raises a QuorateError with `task_id`. The code is then
         taskNotFound, tokenInvalid, shuttingDown after `close`, or certificateUntrusted if the
         managers now belong to another cluster.
+
+        To wait for the tasks of `submit_many`, call this for each task in the same order. The client
+        then fetches many results with each request.
         """
         seconds = to_limit(timeout)
         if seconds == 0 and (task := self.get_task(id)).is_finished:
@@ -198,7 +202,7 @@ class QuorateClient:
         return self._wait(id, seconds, time.monotonic())
 
     def _wait(self, id: str, timeout: float | None, began: float) -> Task:
-        return _await_future(self._session.waits.add(Wait(id)), id, timeout, began)
+        return _await_future(self._session.waits.wait_for(id), id, timeout, began)
 
     def stream(
         self, id: str, *, follow: bool = True, timeout: Duration | None = None

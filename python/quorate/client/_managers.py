@@ -182,7 +182,7 @@ class Managers:
 
     def __init__(self, urls: list[str], token: str | None, timeout: float) -> None:
         self.connections = Connections(urls, token)
-        self.answered_at = 0.0
+        self._answered_at = 0.0
         """When a call has last succeeded, by `time.monotonic`."""
         self._urls = urls
         self._timeout = timeout
@@ -220,6 +220,12 @@ class Managers:
         waits_until = None if wait is None else now + wait
         deadline = (waits_until or now) + self._timeout
         return self._repeat(_Call(route, path, deadline, data, query or {}, waits_until, find_remainder))
+
+    def check_answered_since(self, began: float) -> None:
+        """During an outage, each call that waits for a thread would otherwise use a whole timeout."""
+        silent_seconds = time.monotonic() - max(began, self._answered_at)
+        if silent_seconds >= self._timeout:
+            raise QuorateError("the call was not sent, because earlier ones got no answer", code="noLeader")
 
     def _repeat(self, call: _Call) -> Any:
         """Makes tries until the call succeeds, is refused for good, or reaches its deadline."""
@@ -379,7 +385,7 @@ class Managers:
 
         self.has_had_contact = True
         if status == 200:
-            self.answered_at = time.monotonic()
+            self._answered_at = time.monotonic()
             is_repeat = unanswered_before is not None
             remainder = call.find_remainder(body, is_repeat) if call.find_remainder else None
             if remainder is None:
@@ -433,9 +439,12 @@ class Managers:
         try:
             connection.sock.settimeout(call.limit(seconds))
             with nullcontext() if copy is None else copy.using(connection.sock):
-                # A server can refuse a large body and close, before it has read all of it.
-                with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+                try:
                     connection.request(method, target, call.body, headers)
+                except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+                    # A server can refuse a large body and close, before it has read all of it. With TLS,
+                    # this thread's next call would get the same error on any connection that is open already.
+                    self.connections.close_idle(url, unused_since=time.monotonic())
                 with connection.getresponse() as response:
                     if response.getheader("x-quorate-busy") == "1":
                         self._busy_until = time.monotonic() + _BUSY_SECONDS

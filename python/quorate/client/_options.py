@@ -4,6 +4,7 @@ The types drive the conversion, and tests/test_openapi.py compares them with the
 """
 
 import base64
+import functools
 import hashlib
 import re
 from collections.abc import Mapping, Sequence
@@ -175,6 +176,18 @@ class TaskFilter(TypedDict, total=False):
     consistency: Literal["linearizable", "stale"]
 
 
+_TASK_LIST = Sequence[TaskRequest]
+
+
+def expand_submit(task: Union[str, TaskRequest], input: Any, options: TaskOptions) -> dict[str, Any]:
+    """Returns the task that the arguments of `submit` describe, in the form of the HTTP API."""
+    if isinstance(task, str):
+        return expand_task({"name": task, "input": input, **options})
+    if input is not None or options:
+        raise TypeError("the input and the options belong in the task, beside its name or run")
+    return expand_task(task)
+
+
 def expand_task(task: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a TaskRequest in the form of the HTTP API, as src/client/short-forms.ts does."""
     if not isinstance(task, Mapping):
@@ -211,11 +224,13 @@ def pack(field: str, value: Any) -> dict[str, Any]:
     return {"payload": payload}
 
 
+@functools.cache
 def to_api_name(name: str) -> str:
     first, *rest = name.split("_")
     return first + "".join("MiB" if word == "mib" else word.title() for word in rest)
 
 
+@functools.cache
 def find_fields(kind: Any) -> Optional[dict[str, Any]]:
     """Returns the fields of the TypedDict inside a type, if it has one."""
     is_typed_dict = hasattr(kind, "__total__")
@@ -237,7 +252,7 @@ def convert(value: Any, kind: Any, name: str = "") -> Any:
 
     if kind is TaskRequest:
         return expand_task(value)
-    if kind == Sequence[TaskRequest]:
+    if kind == _TASK_LIST:
         return [expand_task(task) for task in value]
 
     fields = find_fields(kind)

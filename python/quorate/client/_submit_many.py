@@ -29,15 +29,15 @@ from ._managers import (
     to_error,
 )
 from ._options import TaskRequest, expand_task
-from ._tasks import Submitted, TasksRejectedError
+from ._tasks import Submitted, TasksRejectedError, to_submitted
 
-_MAX_TASKS_PER_REQUEST = 1000
+MAX_TASKS_PER_REQUEST = 1000
 # By default, nginx refuses a body of more than 1 MiB.
 _MAX_BYTES_PER_REQUEST = 1_000_000
 
 
 @dataclass
-class _Submission:
+class Submission:
     id: str
     json: bytes = b""
     outcome: Submitted | QuorateError | None = None
@@ -48,8 +48,26 @@ class _Submission:
 
 
 def submit_many(managers: Managers, tasks: Iterable[TaskRequest]) -> list[Submitted]:
-    submissions = [_prepare(task) for task in tasks]
+    submissions = [prepare(expand_task(task)) for task in tasks]
+    send_in_order(managers, submissions)
 
+    outcomes = [submission.outcome for submission in submissions if submission.outcome is not None]
+    accepted = [outcome for outcome in outcomes if isinstance(outcome, Submitted)]
+    if len(accepted) < len(submissions):
+        raise TasksRejectedError(outcomes)
+    return accepted
+
+
+def send_alone(managers: Managers, submission: Submission) -> None:
+    """Sends a task through the route for single tasks, and gives it an outcome."""
+    try:
+        submission.outcome = to_submitted(submission.id, managers.call("submitTask", body=submission.json))
+    except QuorateError as error:
+        submission.reject(error)
+
+
+def send_in_order(managers: Managers, submissions: list[Submission]) -> None:
+    """Gives each task an outcome."""
     try:
         for batch in _split(_list_unsettled(submissions)):
             _send(managers, batch)
@@ -59,16 +77,11 @@ def submit_many(managers: Managers, tasks: Iterable[TaskRequest]) -> list[Submit
         for submission in _list_unsettled(submissions):
             submission.reject(unsent)
 
-    outcomes = [submission.outcome for submission in submissions if submission.outcome is not None]
-    accepted = [outcome for outcome in outcomes if isinstance(outcome, Submitted)]
-    if len(accepted) < len(submissions):
-        raise TasksRejectedError(outcomes)
-    return accepted
 
-
-def _prepare(task: TaskRequest) -> _Submission:
-    request = {"id": str(uuid.uuid4()), **expand_task(task)}
-    submission = _Submission(request["id"])
+def prepare(request: dict[str, Any]) -> Submission:
+    """`request` is a task in the form of the HTTP API. If it is not JSON, it gets its outcome at once."""
+    request = {"id": str(uuid.uuid4()), **request}
+    submission = Submission(request["id"])
     try:
         submission.json = encode_body(request)
     except QuorateError as error:
@@ -76,15 +89,15 @@ def _prepare(task: TaskRequest) -> _Submission:
     return submission
 
 
-def _list_unsettled(submissions: list[_Submission]) -> list[_Submission]:
+def _list_unsettled(submissions: list[Submission]) -> list[Submission]:
     return [submission for submission in submissions if submission.outcome is None]
 
 
-def _split(submissions: list[_Submission]) -> Iterator[list[_Submission]]:
-    batch: list[_Submission] = []
+def _split(submissions: list[Submission]) -> Iterator[list[Submission]]:
+    batch: list[Submission] = []
     size = 0
     for submission in submissions:
-        is_full = len(batch) == _MAX_TASKS_PER_REQUEST or size + len(submission.json) > _MAX_BYTES_PER_REQUEST
+        is_full = len(batch) == MAX_TASKS_PER_REQUEST or size + len(submission.json) > _MAX_BYTES_PER_REQUEST
         if batch and is_full:
             yield batch
             batch, size = [], 0
@@ -95,11 +108,11 @@ def _split(submissions: list[_Submission]) -> Iterator[list[_Submission]]:
         yield batch
 
 
-def _encode(batch: list[_Submission]) -> bytes:
+def _encode(batch: list[Submission]) -> bytes:
     return b"[" + b",".join(submission.json for submission in batch) + b"]"
 
 
-def _send(managers: Managers, batch: list[_Submission]) -> None:
+def _send(managers: Managers, batch: list[Submission]) -> None:
     """Gives each task an outcome. Raises QuorateError if further requests would be pointless."""
 
     def find_remainder(response: dict[str, Any], is_repeat: bool) -> Remainder | None:
@@ -111,25 +124,25 @@ def _send(managers: Managers, batch: list[_Submission]) -> None:
         _on_rejected(managers, _list_unsettled(batch), error)
 
 
-def _on_rejected(managers: Managers, batch: list[_Submission], error: QuorateError) -> None:
+def _on_rejected(managers: Managers, batch: list[Submission], error: QuorateError) -> None:
     may_be_one_task = error.code in ("invalidRequest", "bodyTooLarge")
     if not may_be_one_task:
         for submission in batch:
             submission.reject(error)
         raise error
 
-    if len(batch) == 1:
-        # The path begins with the task's index in the request, of which the caller knows nothing.
-        error.path = error.path and error.path[1:]
+    if len(batch) > 1:
+        middle = len(batch) // 2
+        _send(managers, batch[:middle])
+        _send(managers, batch[middle:])
+    elif error.code == "invalidRequest":
+        # This error names the task by its index in the request, of which the caller knows nothing.
+        send_alone(managers, batch[0])
+    else:
         batch[0].reject(error)
-        return
-
-    middle = len(batch) // 2
-    _send(managers, batch[:middle])
-    _send(managers, batch[middle:])
 
 
-def _settle(batch: list[_Submission], results: list[dict[str, Any]], is_repeat: bool) -> Remainder | None:
+def _settle(batch: list[Submission], results: list[dict[str, Any]], is_repeat: bool) -> Remainder | None:
     """Stores the final outcomes, and returns a request with the tasks that must be sent again."""
     retryable: dict[str, Any] | None = None
     for submission, result in zip(batch, results):
@@ -145,7 +158,7 @@ def _settle(batch: list[_Submission], results: list[dict[str, Any]], is_repeat: 
     return None if retryable is None else Remainder(_encode(_list_unsettled(batch)), retryable)
 
 
-def _settle_refusal(submission: _Submission, refusal: QuorateError, is_repeat: bool) -> None:
+def _settle_refusal(submission: Submission, refusal: QuorateError, is_repeat: bool) -> None:
     if not is_repeat or refusal.code in CONCLUSIVE_CODES:
         submission.reject(refusal)
     elif refusal.code == "taskFinished":

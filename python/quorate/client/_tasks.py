@@ -103,6 +103,13 @@ def _find_code(task: Task) -> Any:
     return outcome if task.state == "failed" and outcome in ("timedOut", "lost") else task.state
 
 
+def to_submitted(id: str, response: dict[str, Any] | None) -> Submitted:
+    if not response:
+        # An earlier try has submitted the task, and the task has already finished.
+        return Submitted(id, existing=True)
+    return Submitted(response["id"], response["existing"])
+
+
 def to_task(view: dict[str, Any]) -> Task:
     return Task(view["id"], view["state"], view)
 

@@ -48,9 +48,13 @@ class Wait(NamedTuple):
     """For a stream, the position after which the next page begins."""
     is_ready: bool = False
     """Whether the result exists already. A reader fetches it, so that it does not delay the shared poll."""
+    is_snapshot: bool = False
+    """Whether the task is wanted at once, even if it has not finished."""
 
     def to_request(self, key: int) -> dict[str, Any]:
         request = {"key": key, "taskId": self.task_id}
+        if self.is_snapshot:
+            return {**request, "immediate": True}
         return request if self.cursor is None else {**request, "streamCursor": self.cursor}
 
 
@@ -267,5 +271,7 @@ class TaskWaits(Waits[Task]):
         return to_task(result["task"])
 
     def _poll_alone(self, wait: Wait, seconds: float) -> Task | None:
+        if wait.is_snapshot:
+            return to_task(self._managers.call("getTask", wait.task_id))
         task = to_task(self._managers.call("getTask", wait.task_id, wait=seconds))
         return task if task.is_finished else None

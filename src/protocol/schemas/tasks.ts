@@ -275,7 +275,14 @@ export const SubmitResultSchema = Type.Object({
   isCreator: IsCreator,
   revision: Type.Integer(),
   error: Nullable(
-    Type.Object({ code: Type.String(), detail: Type.String(), ...FieldProblemFields }),
+    Type.Object({
+      code: Type.String(),
+      detail: Type.String(),
+      retryAfterMs: Type.Optional(
+        Type.Integer({ description: 'After how long the same submit may succeed' }),
+      ),
+      ...FieldProblemFields,
+    }),
   ),
   /** Only with `wait`, if the task has finished and the response is not too large yet. */
   result: Type.Optional(AttemptResultSchema),

@@ -30,7 +30,7 @@ import type { Replica } from '../../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.js';
 import type { Caller } from '../../../shared/roles.js';
 import { untilExpanded } from '../../../tasks/dependencies.js';
-import { type Rejection, type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.js';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.js';
 import type { CallContext } from '../../api.js';
 import { requireSuccess, resolveConflict } from '../propose.js';
 import { findVisibleTask } from '../read-consistency.js';
@@ -154,7 +154,10 @@ export const toBlankResult = (id: TaskId): SubmitResult => ({
   error: null,
 });
 
-export const toRejectedResult = (id: TaskId, error: Rejection): SubmitResult => ({
+export const toRejectedResult = (
+  id: TaskId,
+  error: NonNullable<SubmitResult['error']>,
+): SubmitResult => ({
   ...toBlankResult(id),
   error,
 });
@@ -166,8 +169,16 @@ export function toResult(
   const { id } = proposal.command.task;
   if (outcome.code !== 'submitted' && outcome.code !== 'existing') {
     // A submit can succeed only with those two codes, so this outcome is a rejection.
-    const { code, message } = describeRejection(outcome as CommandRejection, proposal);
-    return toRejectedResult(id, { code, detail: message });
+    const { code, message, retryAfterMs, path, reason } = describeRejection(
+      outcome as CommandRejection,
+      proposal,
+    );
+    return toRejectedResult(id, {
+      code,
+      detail: message,
+      ...(retryAfterMs != null && { retryAfterMs }),
+      ...(path != null && reason != null && { path, reason }),
+    });
   }
 
   const { state, revision } = outcome;

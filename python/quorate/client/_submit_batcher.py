@@ -1,0 +1,130 @@
+"""Lets the waiting submits of the async client share requests.
+
+Suppose that a program gathers 5,000 submits. The first one starts a *sender* in one of the client's threads,
+and the others queue up meanwhile. The sender takes as many submits as fit into a request, starts the next
+sender, and then sends its batch. No submit waits for company, so a lone submit is sent at once.
+
+Only one sender takes from the queue at a time. _submit_many.py finds a separate outcome for each task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from typing import Any
+
+from .._errors import QuorateError
+from ._event_loops import Handover
+from ._managers import Managers
+from ._submit_many import MAX_TASKS_PER_REQUEST, Submission, prepare, send_alone, send_in_order
+from ._tasks import Submitted
+
+# A small task should not wait long for the upload of the other tasks in its batch.
+_MAX_BATCH_BYTES = 256 << 10
+
+
+@dataclass
+class _Waiting:
+    build_request: Callable[[], dict[str, Any]]
+    future: asyncio.Future[Submitted]
+    began: float
+    submission: Submission | None = None
+    is_array: bool = False
+
+
+_Batch = list[tuple[Submission, "asyncio.Future[Submitted]"]]
+
+
+class SubmitBatcher:
+    """Any number of event loops may share an instance."""
+
+    def __init__(self, managers: Managers, threads: Executor, handover: Handover) -> None:
+        self._managers = managers
+        self._threads = threads
+        self._handover = handover
+        self._lock = threading.Lock()
+        self._queue: deque[_Waiting] = deque()
+        self._has_taker = False
+        """Whether a sender will still look at the queue."""
+
+    def add(self, build_request: Callable[[], dict[str, Any]]) -> asyncio.Future[Submitted]:
+        """`build_request` runs in a thread, so that a large input does not block the event loop."""
+        future: asyncio.Future[Submitted] = asyncio.get_running_loop().create_future()
+        with self._lock:
+            if not self._has_taker:
+                self._threads.submit(self._run_sender)
+                self._has_taker = True
+            self._queue.append(_Waiting(build_request, future, time.monotonic()))
+        return future
+
+    def _run_sender(self) -> None:
+        is_taker = True
+        while is_taker:
+            batch = self._take_batch()
+            is_taker = not self._hand_queue_over()
+            self._send(batch)
+
+    def _hand_queue_over(self) -> bool:
+        """Returns False if submits are left, and no other sender can start because the client is closed."""
+        with self._lock:
+            if not self._queue:
+                self._has_taker = False
+                return True
+            try:
+                self._threads.submit(self._run_sender)
+            except RuntimeError:
+                return False
+            return True
+
+    def _take_batch(self) -> _Batch:
+        batch: _Batch = []
+        size = 0
+        while self._queue and len(batch) < MAX_TASKS_PER_REQUEST:
+            waiting = self._queue.popleft()
+            submission = self._prepare(waiting)
+            if submission is None:
+                continue
+
+            # An array fills its batch, because the response waits until all of its elements exist.
+            size += _MAX_BATCH_BYTES if waiting.is_array else len(submission.json)
+            if batch and size > _MAX_BATCH_BYTES:
+                self._queue.appendleft(waiting)
+                break
+            batch.append((submission, waiting.future))
+        return batch
+
+    def _prepare(self, waiting: _Waiting) -> Submission | None:
+        """Returns None for a submit that was cancelled, or that fails before it is sent."""
+        if waiting.future.cancelled():
+            return None
+
+        try:
+            if waiting.submission is None:
+                request = waiting.build_request()
+                waiting.submission, waiting.is_array = prepare(request), "array" in request
+            if isinstance(waiting.submission.outcome, QuorateError):
+                raise waiting.submission.outcome
+            self._managers.check_answered_since(waiting.began)
+        except Exception as error:
+            self._handover.settle(waiting.future, error)
+            return None
+        return waiting.submission
+
+    def _send(self, batch: _Batch) -> None:
+        submissions = [submission for submission, _ in batch]
+        failure: Exception | None = None
+        try:
+            if len(submissions) == 1:
+                send_alone(self._managers, submissions[0])
+            else:
+                send_in_order(self._managers, submissions)
+        except Exception as error:
+            failure = error
+
+        for submission, future in batch:
+            self._handover.settle(future, submission.outcome or failure)

@@ -48,7 +48,7 @@ import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js'
 import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.js';
 import { checkJsonInput } from './tasks/check-input.js';
 import { Followers } from './tasks/log-polls.js';
-import { type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
+import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
 import { estimateBytes, withPayload } from './tasks/payloads.js';
 import { rerun } from './tasks/rerun.js';
 import { getSuccessor } from './tasks/shared-task.js';
@@ -340,11 +340,11 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
       signal: true,
     });
 
-    const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) =>
+    const fetchPage: FetchLogPage = (query, limits) =>
       this.caller.request(
         'getLog',
         { params: { id }, query },
-        { ...this.caller.limitsFor(query.wait), ...(signal && { signal }) },
+        { ...this.caller.limitsFor(query.wait), ...limits },
       );
     return readLog(fetchPage, options, this.caller.context.clock, this.#followers);
   }

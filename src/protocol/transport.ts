@@ -37,6 +37,8 @@ export interface RequestOptions {
   readonly getPatience?: (() => string) | undefined;
   /** Lets the leader refuse this write if it arrives late. */
   readonly stamp?: WriteStamp | undefined;
+  /** Asks for a large page of a log, of up to this size (log-frames.ts). */
+  readonly maxLogBytes?: number | undefined;
   /** If true, the open request does not keep the process from ending. */
   readonly isBackground?: boolean;
   /** The original caller's header, in a forwarded call. Default: the transport's own token. */

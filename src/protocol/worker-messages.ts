@@ -8,7 +8,7 @@ import type { AssignmentUpdate } from './schemas/workers.js';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open
- * (docs/decisions/failover.md). Each message is a JSON object. Calls have the same
+ * (docs/decisions/failover.md). Each message is a JSON object, except for the frames of log-frames.ts. Calls have the same
  * inputs and responses as in the HTTP API.
  */
 export const WORKER_CONNECT_PATH = '/v1/workers/connect';
@@ -95,6 +95,11 @@ export interface LeaderInfo {
 export interface Socket {
   /** Calls `onWritten` when the text has left this process, or the connection broke. */
   send(text: string, onWritten?: () => void): void;
+  /**
+   * Sends a large page of a log (log-frames.ts). Only a reader over HTTP asks for one, so a simulated
+   * socket needs no such method.
+   */
+  sendFrame?(frame: Uint8Array): void;
   /** Sends buffered messages now. Absent if the socket does not buffer. */
   flush?(): void;
   /** Closes the connection. `onClosed` follows. */

@@ -1,7 +1,9 @@
 import { QuorateError } from '../../protocol/errors.js';
 import type { QueryOf } from '../../protocol/http.js';
+import { MAX_PAGE_BYTES, PAGE_BYTES } from '../../protocol/log-frames.js';
 import type { LogOffset, LogPage } from '../../protocol/schemas/logs.js';
 import { type Clock, sleep } from '../../shared/clock.js';
+import type { RetryLimits } from '../transport/retry.js';
 import type { Followers } from './log-polls.js';
 import { splitByStream, splitByTime } from './output.js';
 
@@ -65,6 +67,25 @@ export interface LogChunk {
 
 const WAIT_MS = 10_000;
 const RETRY_MS = 1000;
+/** A large page should take at most this long, because the worker's heartbeats wait behind it. */
+const MAX_PAGE_MS = 200;
+const MAX_PAGE_GROWTH = 2;
+
+export type FetchLogPage = (
+  query: QueryOf<'getLog'>,
+  limits: Pick<RetryLimits, 'signal' | 'maxLogBytes'>,
+) => Promise<LogPage>;
+
+/**
+ * Chooses the size of the next page from the time that this page took. Pages therefore grow only
+ * while the reader is behind, and while both its link and the worker's link are fast. Returns
+ * undefined for a usual page.
+ */
+function chooseNextBytes({ epoch, from, next }: LogPage, tookMs: number): number | undefined {
+  const receivedBytes = next?.epoch === epoch ? next.from - from : 0;
+  const bytes = Math.floor(receivedBytes * Math.min(MAX_PAGE_GROWTH, MAX_PAGE_MS / tookMs));
+  return bytes > PAGE_BYTES ? Math.min(bytes, MAX_PAGE_BYTES) : undefined;
+}
 
 function toMilliseconds(since: Date | number): number {
   const ms = since instanceof Date ? since.getTime() : since;
@@ -89,24 +110,28 @@ function toStartQuery(position: LogOffset | null, last: number | undefined): Que
  * an attempt, and the offset `from` in that attempt's output. Each page says where the next begins.
  */
 export async function* readLog(
-  fetchPage: (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => Promise<LogPage>,
+  fetchPage: FetchLogPage,
   { follow = false, after, last, since, timestamps = false, signal }: LogOptions,
   clock: Clock,
   followers: Followers,
 ): AsyncGenerator<LogChunk, void, undefined> {
   let position = after ?? null;
   let lastNotice: string | null = null;
+  let maxLogBytes: number | undefined;
   let sinceQuery: { readonly since?: number } =
     since === undefined ? {} : { since: toMilliseconds(since) };
   for (;;) {
     signal?.throwIfAborted();
 
     const query: QueryOf<'getLog'> = { ...toStartQuery(position, last), ...sinceQuery };
+    const limits = { maxLogBytes, ...(signal && { signal }) };
     const request = (mayWait: boolean) =>
-      fetchPage(mayWait ? { ...query, wait: WAIT_MS } : query, signal);
+      fetchPage(mayWait ? { ...query, wait: WAIT_MS } : query, limits);
     const hasMoved = ({ next }: LogPage): boolean =>
       next === null || next.epoch !== position?.epoch || next.from !== position.from;
+    const askedAt = clock.nowMs();
     const page = await (follow ? followers.poll(request, hasMoved, signal) : request(false));
+    maxLogBytes = chooseNextBytes(page, clock.nowMs() - askedAt);
 
     const { missing, next } = page;
     const hasNewNotice = missing !== null && missing !== lastNotice;

@@ -14,12 +14,14 @@ import {
   splitOutput,
   type TimeMark,
 } from '../../model/tasks/output-times.js';
+import type { RawOutput } from '../../protocol/log-frames.js';
 
 /** stdout and stderr as stored in results and logs: see NO_RESULT in model/task.ts. */
 export type EncodedOutput = Pick<
   AttemptResult,
   'output' | 'outputSegments' | 'outputBase64' | 'outputTimes'
->;
+> &
+  RawOutput;
 
 /**
  * `segments` has the lengths in bytes of alternating parts: stdout, stderr, stdout... They are
@@ -37,8 +39,18 @@ export const encodeOutput = (
   ...encodeTimes(marks),
 });
 
-export const decodeOutput = ({ output, outputBase64 }: EncodedOutput): Buffer =>
-  outputBase64 === null ? Buffer.from(output) : Buffer.from(outputBase64, 'base64');
+/** Like `encodeOutput`, for a large page of a log (protocol/log-frames.ts). */
+export const toRawOutput = (
+  bytes: Buffer,
+  segments: readonly number[],
+  marks: readonly TimeMark[],
+): EncodedOutput => ({ ...encodeOutput(Buffer.alloc(0), segments, marks), outputBytes: bytes });
+
+export function decodeOutput({ output, outputBase64, outputBytes }: EncodedOutput): Buffer {
+  if (outputBytes !== undefined)
+    return Buffer.from(outputBytes.buffer, outputBytes.byteOffset, outputBytes.length);
+  return outputBase64 === null ? Buffer.from(output) : Buffer.from(outputBase64, 'base64');
+}
 
 /** Leaves out the first `skipped` bytes. */
 export function skipOutput(encoded: EncodedOutput, skipped: number): EncodedOutput {

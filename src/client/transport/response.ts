@@ -15,9 +15,11 @@ import {
   TOKEN_HINT,
 } from '../../protocol/errors.js';
 import type { ResponseOf } from '../../protocol/http.js';
+import { LOG_FRAME_TYPE } from '../../protocol/log-frames.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { LeaderResponse } from '../../protocol/schemas/cluster.js';
 import type { RequestResult, Unreachable } from '../../protocol/transport.js';
+import { decodeFrame } from '../../shared/log-frames.js';
 import { tryParseObject } from '../../shared/try-read.js';
 
 /**
@@ -94,6 +96,7 @@ export function toPermanentProblem(error: unknown, address: string): Problem | n
 }
 
 interface ResponseContext {
+  readonly contentType?: string | undefined;
   /** The header Retry-After. */
   readonly retryAfter?: string | undefined;
   /** Whether this address has served a call before. */
@@ -106,9 +109,15 @@ export function parseResponse<Name extends RouteName>(
   status: number,
   chunks: readonly Buffer[],
   bytes: number,
-  { retryAfter, hasServed }: ResponseContext = {},
+  { contentType, retryAfter, hasServed }: ResponseContext = {},
 ): RequestResult<Name> {
   const body = chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks, bytes);
+  const frame = contentType?.startsWith(LOG_FRAME_TYPE) ? decodeFrame(body) : null;
+  if (frame !== null) {
+    const page = { ...frame.head, outputBytes: frame.bytes };
+    return { kind: 'ok', response: page as unknown as ResponseOf<Name> };
+  }
+
   const text = body.toString('utf8');
   if (status >= 200 && status < 300) {
     try {

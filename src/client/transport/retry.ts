@@ -52,6 +52,8 @@ export interface RetryLimits {
   readonly signal?: AbortSignal;
   /** When an earlier operation began that may have carried out the same submit. */
   readonly ambiguousSince?: number | undefined;
+  /** Asks for a large page of a log. Only the first attempt does, because the link may have slowed. */
+  readonly maxLogBytes?: number | undefined;
 }
 
 /** `ambiguous` means that an earlier attempt had no response, and may have been carried out. */
@@ -173,6 +175,7 @@ interface Attempt<Name extends RouteName> {
   readonly address: string;
   readonly input: RequestInput<Name>;
   readonly stamp: WriteStamp | undefined;
+  readonly maxLogBytes: number | undefined;
   readonly sentAt: number;
   readonly timeoutMs: number;
   /** The time that the whole operation had left at `sentAt`. */
@@ -258,7 +261,8 @@ class Operation<Name extends RouteName> {
       ? shortenWait(this.#input, sentAt - this.startedAt)
       : this.#input;
     const stamp = takesStamp(this.#name) ? this.#createStamp() : undefined;
-    return { address, input, stamp, sentAt, timeoutMs, leftMs };
+    const maxLogBytes = this.#attempts === 1 ? this.#limits.maxLogBytes : undefined;
+    return { address, input, stamp, maxLogBytes, sentAt, timeoutMs, leftMs };
   }
 
   #createStamp(): WriteStamp {
@@ -485,7 +489,7 @@ type AttemptResult<Name extends RouteName> =
 function sendAttempt<Name extends RouteName>(
   context: RetryContext,
   name: Name,
-  { address, input, stamp, timeoutMs }: Attempt<Name>,
+  { address, input, stamp, maxLogBytes, timeoutMs }: Attempt<Name>,
   signal: AbortSignal | undefined,
 ): Promise<AttemptResult<Name>> {
   const { managers, clock } = context;
@@ -493,7 +497,9 @@ function sendAttempt<Name extends RouteName>(
     address,
     name,
     input,
-    signal === undefined ? { timeoutMs, stamp } : { timeoutMs, stamp, signal },
+    signal === undefined
+      ? { timeoutMs, stamp, maxLogBytes }
+      : { timeoutMs, stamp, maxLogBytes, signal },
   );
   if (timeoutMs <= CHECK_LEADER_MS || managers.hasNoChoice) return pending;
 

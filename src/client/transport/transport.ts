@@ -4,6 +4,7 @@ import { type NumberParser, toBigInt } from '../../model/util/json-numbers.js';
 import type { EventLine } from '../../protocol/events.js';
 import type { QueryOf, RequestInput } from '../../protocol/http.js';
 import { toStampHeaders } from '../../protocol/late-write-headers.js';
+import { LOG_BYTES_HEADER } from '../../protocol/log-frames.js';
 import { LineSplitter } from '../../protocol/ndjson.js';
 import type { Route } from '../../protocol/routes/route.js';
 import {
@@ -363,6 +364,7 @@ export class HttpTransport implements Transport {
 
     response.on('end', () => {
       const result = parseResponse(label, response.statusCode ?? 0, chunks, bytes, {
+        contentType: response.headers['content-type'],
         retryAfter: response.headers['retry-after'],
         hasServed: this.#servedAddresses.has(address),
       });
@@ -390,6 +392,7 @@ export class HttpTransport implements Transport {
     if (authorization !== null) headers['authorization'] = authorization;
     if (options.forwarded === true) headers[FORWARDED_HEADER] = '1';
     if (options.getPatience !== undefined) headers[PATIENCE_HEADER] = options.getPatience();
+    if (options.maxLogBytes !== undefined) headers[LOG_BYTES_HEADER] = options.maxLogBytes;
     if (options.stamp !== undefined) Object.assign(headers, toStampHeaders(options.stamp));
 
     return httpRequest({ agent, method, path: target, headers }).end(body);

@@ -16,6 +16,8 @@ export interface CallContext {
   readonly beginForwarding?: (() => () => Patience) | undefined;
   /** Lets the leader refuse this write if it arrives late. */
   readonly stamp?: WriteStamp | undefined;
+  /** Set if the caller may get a large page of a log, of up to this size (protocol/log-frames.ts). */
+  readonly maxLogBytes?: number | undefined;
   /** Aborted when the caller has disconnected. */
   readonly signal: AbortSignal;
   /** null if the manager requires no tokens. */

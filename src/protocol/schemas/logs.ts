@@ -5,6 +5,7 @@
 
 import { type Static, Type } from 'typebox';
 import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.js';
+import type { RawOutput } from '../log-frames.js';
 import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from './common.js';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
 
@@ -62,6 +63,8 @@ export interface LogRequest extends LogOffset {
   readonly waitMs: number;
   /** Leaves out the lines before this time. */
   readonly since?: number;
+  /** Allows a response with up to this many raw bytes (log-frames.ts). */
+  readonly maxBytes?: number;
 }
 
 /** `finished` marks the end of the output. Null if the worker has no output of the attempt. */
@@ -69,7 +72,7 @@ export const LogResponseSchema = Type.Union([
   Closed({ from: Offset, to: Offset, sinceOffset, ...outputFields, finished: Type.Boolean() }),
   Type.Null(),
 ]);
-export type LogResponse = Static<typeof LogResponseSchema>;
+export type LogResponse = (Static<typeof LogResponseSchema> & RawOutput) | null;
 
 export const LogQuerySchema = Query({
   epoch: Type.Integer({

@@ -159,6 +159,11 @@ export const WorkflowTaskSchema = Type.Object({
     }),
   ),
   isArray: Type.Boolean(),
+  hasEmptyLog: Type.Optional(
+    Type.Literal(true, {
+      description: 'Set if the task has finished, and is known to have written no output',
+    }),
+  ),
   matrix: Type.Optional(
     Type.Record(Type.String(), Type.String(), {
       description: "The values from the array's matrix that this element has",

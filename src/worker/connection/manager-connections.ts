@@ -27,8 +27,10 @@ import type {
   LeaderInfo,
   ManagerRequest,
   SocketEvents,
+  WorkerResponse,
 } from '../../protocol/worker-messages.js';
 import type { Clock, Timer } from '../../shared/clock.js';
+import { encodeFrame } from '../../shared/log-frames.js';
 import { jitter, type Random } from '../../shared/random.js';
 import { SharedLease } from '../shared/lease.js';
 import { PrefetchClaims } from '../shared/prefetch-claims.js';
@@ -175,7 +177,7 @@ export class ManagerConnections {
         return;
       case 'response': {
         const connection = this.#connections.get(command.address);
-        if (connection?.open === true) this.#write(connection, command.response);
+        if (connection?.open === true) this.#respond(connection, command.response);
         return;
       }
       case 'close':
@@ -305,6 +307,16 @@ export class ManagerConnections {
 
   #write(connection: Connection, message: FromWorker): void {
     connection.socket?.send(JSON.stringify(message));
+  }
+
+  #respond(connection: Connection, response: WorkerResponse): void {
+    if (!('log' in response) || response.log?.outputBytes === undefined) {
+      this.#write(connection, response);
+      return;
+    }
+
+    const { outputBytes, ...log } = response.log;
+    connection.socket?.sendFrame?.(encodeFrame({ ...response, log }, outputBytes));
   }
 
   /** Asks the manager who leads. Closes the connection if there is no response. */

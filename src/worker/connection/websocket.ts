@@ -131,6 +131,7 @@ function openWith<Credential>(
   }, fail);
   return {
     send: (text, written) => socket?.send(text, written),
+    sendFrame: (frame) => socket?.sendFrame?.(frame),
     close: () => (socket === null ? fail(new Error('no credential in time')) : socket.close()),
   };
 }
@@ -166,6 +167,7 @@ function open(
   forwardEvents(socket, address, events);
   return {
     send: (text, written) => socket.send(text, () => written?.()),
+    sendFrame: (frame) => socket.send(frame),
     close: () => socket.terminate(),
   };
 }

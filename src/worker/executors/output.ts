@@ -4,10 +4,11 @@
  * *store* on disk once it outgrows the ring, has a reader, or is more than a moment old. So a quick
  * attempt never touches the disk, unless its task asks for its log to be retained.
  */
-import { type EncodedOutput, encodeOutput } from '../../client/tasks/output.js';
+import { type EncodedOutput, encodeOutput, toRawOutput } from '../../client/tasks/output.js';
 import type { AttemptResult } from '../../model/task.js';
 import { type OutputPiece, splitOutput } from '../../model/tasks/output-times.js';
 import type { WallTime } from '../../model/time.js';
+import { PAGE_BYTES } from '../../protocol/log-frames.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { type Clock, pause, type Timer } from '../../shared/clock.js';
@@ -35,8 +36,8 @@ export interface OutputStore {
   append(stream: OutputStream, chunk: Uint8Array, time: WallTime | null): void;
   /** The position of the first line from `since` on, or null if it is unknown. Never rejects. */
   findSince(since: WallTime): Promise<number | null>;
-  /** Reads at most `PAGE_BYTES` from this position, or from the next one that it has. */
-  read(from: number): Promise<OutputChunk>;
+  /** Reads at most `maxBytes` (or PAGE_BYTES) from this position, or from the next one that it has. */
+  read(from: number, maxBytes?: number): Promise<OutputChunk>;
   end(): void;
 }
 export interface OutputStoreFactory {
@@ -76,9 +77,6 @@ interface StreamFilter {
   write(chunk: Uint8Array): Uint8Array;
   end(): Uint8Array;
 }
-
-/** The largest chunk of a log that one read returns. */
-export const PAGE_BYTES = 64 << 10;
 
 /**
  * The output of one attempt. Its executor writes each chunk here (ExecutorHooks.output), and takes
@@ -333,13 +331,14 @@ export class AttemptOutput {
 
   /**
    * Reads from a position (from the end if negative), but not before the first line that arrived at
-   * `since` or later. Waits up to `waitMs` for new output.
+   * `since` or later. Waits up to `waitMs` for new output. `maxBytes` asks for a large page.
    */
   async read(
     from: number,
     waitMs: number,
     clock: Clock,
     since?: WallTime,
+    maxBytes?: number,
   ): Promise<NonNullable<LogResponse>> {
     const isAtEnd = Math.max(from, 0) >= this.total;
     if (waitMs > 0 && isAtEnd && !this.#finished) await this.#waitForOutput(waitMs, clock);
@@ -349,7 +348,7 @@ export class AttemptOutput {
     this.persist();
 
     const position = from < 0 ? this.total + from : from;
-    const chunk = await this.#readChunk(Math.max(sinceOffset ?? 0, position));
+    const chunk = await this.#readChunk(Math.max(sinceOffset ?? 0, position), maxBytes);
     return toLogResponse(chunk, (to) => this.#finished && to >= this.total, sinceOffset);
   }
 
@@ -357,12 +356,12 @@ export class AttemptOutput {
     return this.#ring.findSince(since) ?? this.#store?.findSince(since) ?? null;
   }
 
-  async #readChunk(from: number): Promise<OutputChunk> {
+  async #readChunk(from: number, maxBytes: number | undefined): Promise<OutputChunk> {
     const ring = this.#ring;
     const store = this.#store;
     const isOnlyInStore = from < ring.begin && store !== null && from < store.total;
     if (isOnlyInStore) {
-      const chunk = await store.read(from).catch(() => null);
+      const chunk = await store.read(from, maxBytes).catch(() => null);
       const hasOlderBytes = chunk !== null && chunk.from < ring.begin && chunk.bytes.length > 0;
       if (hasOlderBytes) return chunk;
     }
@@ -409,8 +408,10 @@ export function toLogResponse(
   const end = chunk.from + chunk.bytes.length;
   const whole = isComplete(end) ? chunk : trimPartialCharacter(chunk);
   const to = whole.from + whole.bytes.length;
+  // Only a request with `maxBytes` can lead to such a large chunk.
+  const encode = whole.bytes.length > PAGE_BYTES ? toRawOutput : encodeOutput;
   return {
-    ...encodeOutput(whole.bytes, whole.segments, whole.marks),
+    ...encode(whole.bytes, whole.segments, whole.marks),
     ...(sinceOffset !== null && { sinceOffset }),
     from: whole.from,
     to,

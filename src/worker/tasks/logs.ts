@@ -112,16 +112,16 @@ export class TaskLogs {
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */
-  async read({ taskId, epoch, from, waitMs, since }: LogRequest): Promise<LogResponse> {
+  async read({ taskId, epoch, from, waitMs, since, maxBytes }: LogRequest): Promise<LogResponse> {
     const output = this.#running.get(epoch) ?? this.#finished.get(epoch)?.output;
-    if (output !== undefined) return output.read(from, waitMs, this.#clock, since);
+    if (output !== undefined) return output.read(from, waitMs, this.#clock, since, maxBytes);
 
     const log = this.#logStore?.find(taskId, epoch) ?? null;
     if (log === null) return null;
     const sinceOffset = since === undefined ? null : await log.findSince(since);
     // A negative position counts from the end of the log.
     const position = from < 0 ? log.total + from : from;
-    return log.read(Math.max(sinceOffset ?? 0, position)).then(
+    return log.read(Math.max(sinceOffset ?? 0, position), maxBytes).then(
       (chunk) => toLogResponse(chunk, (to) => to >= log.total, sinceOffset),
       () => null,
     );

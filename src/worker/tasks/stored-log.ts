@@ -5,12 +5,13 @@
  * have sorted entries of a fixed size, so a reader finds its place by binary search.
  */
 
-import { closeSync, openSync, rmSync, statSync, writeSync } from 'node:fs';
-import { type FileHandle, open } from 'node:fs/promises';
+import { closeSync, fstatSync, openSync, readSync, rmSync, statSync, writeSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/tasks/output-times.js';
 import type { WallTime } from '../../model/time.js';
+import { PAGE_BYTES } from '../../protocol/log-frames.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
-import { type OutputStore, PAGE_BYTES } from '../executors/output.js';
+import type { OutputStore } from '../executors/output.js';
 import type { OutputChunk } from '../executors/output-ring.js';
 
 /** The most switches between the streams in one chunk that is read. */
@@ -168,19 +169,21 @@ export class StoredLog implements OutputStore {
   /**
    * Reads from `position`, or from the next byte that is kept. A negative one counts from the end.
    */
-  async read(position: number): Promise<OutputChunk> {
+  async read(position: number, maxBytes = PAGE_BYTES): Promise<OutputChunk> {
     const from = position < 0 ? Math.max(0, this.total + position) : position;
     const part = this.#parts.find((candidate) => from < candidate.from + candidate.length);
     if (part === undefined)
       return { from: this.total, bytes: Buffer.alloc(0), segments: [], marks: [] };
 
+    const begin = Math.max(0, from - part.from);
+    const end = Math.min(part.length, begin + maxBytes);
     try {
-      const chunk = await readPart(this.#pathOf(part), Math.max(0, from - part.from), part.length);
+      const chunk = await readPart(this.#pathOf(part), begin, end);
       return { ...chunk, from: part.from + chunk.from };
     } catch (error) {
       if (this.#parts.includes(part)) throw error;
       // The part was dropped meanwhile.
-      return this.read(from);
+      return this.read(from, maxBytes);
     }
   }
 
@@ -188,12 +191,11 @@ export class StoredLog implements OutputStore {
    * The position of the first line from `since` on, or null if no stored line is older than that.
    */
   async findSince(since: WallTime): Promise<number | null> {
-    // The lengths are copied, because the last part may grow during the search.
-    for (const { from, length } of this.#parts.map((part) => ({ ...part })).reverse()) {
-      const offset = await withMarks(this.#pathOf({ from }), async (file) => {
-        const older = await countMarks(file, ({ time }) => time < since);
+    for (const { from, length } of this.#parts.toReversed()) {
+      const offset = withMarks(this.#pathOf({ from }), (file) => {
+        const older = countMarks(file, ({ time }) => time < since);
         if (older === 0) return null;
-        const [first] = await readMarks(file, older, 1);
+        const [first] = readMarks(file, older, 1);
         return Math.min(length, first?.offset ?? length);
       });
       if (offset !== null) return from + offset;
@@ -220,80 +222,84 @@ function writeAll(file: number, bytes: Uint8Array): void {
   for (let offset = 0; offset < bytes.length; ) offset += writeSync(file, bytes, offset);
 }
 
-/** Reads at most PAGE_BYTES of a part of this `length`. Positions count from its beginning. */
-async function readPart(path: string, begin: number, length: number): Promise<OutputChunk> {
-  const data = await open(dataPath(path));
-  try {
-    const switchesFile = await open(switchesPath(path));
-    try {
-      const switches = await readSwitches(switchesFile, begin);
-      const marks =
-        (await withMarks(path, async (file) => {
-          const before = await countMarks(file, ({ offset }) => offset <= begin);
-          return readMarks(file, Math.max(0, before - 1), MAX_TIME_MARKS);
-        })) ?? [];
+/** Reads a part from `begin` up to at most `end`. Positions count from the part's beginning. */
+async function readPart(path: string, begin: number, end: number): Promise<OutputChunk> {
+  const switches = withFile(switchesPath(path), (file) => readSwitches(file, begin));
+  const marks = withMarks(path, (file) => readMarksBetween(file, begin, end)) ?? [];
 
-      // The chunk must end where the switches or the marks that were read run out.
-      const cut = Math.min(
-        switches.next[MAX_SWITCHES - 1] ?? length,
-        marks[MAX_TIME_MARKS - 1]?.offset ?? length,
-      );
-      const bytes = Buffer.alloc(Math.min(length, begin + PAGE_BYTES, cut) - begin);
-      const { bytesRead } = await data.read(bytes, 0, bytes.length, begin);
-      return {
-        from: begin,
-        bytes: bytes.subarray(0, bytesRead),
-        segments: toSegments(begin, begin + bytesRead, switches),
-        marks: sliceMarks(marks, begin, begin + bytesRead),
-      };
-    } finally {
-      await switchesFile.close();
-    }
+  // The chunk must end where the switches or the marks that were read run out.
+  const cut = Math.min(
+    switches.next[MAX_SWITCHES - 1] ?? end,
+    marks[MAX_TIME_MARKS - 1]?.offset ?? end,
+  );
+  const bytes = Buffer.alloc(Math.min(end, cut) - begin);
+  const data = await open(dataPath(path));
+  const { bytesRead } = await data.read(bytes, 0, bytes.length, begin).finally(() => data.close());
+
+  return {
+    from: begin,
+    bytes: bytes.subarray(0, bytesRead),
+    segments: toSegments(begin, begin + bytesRead, switches),
+    marks: sliceMarks(marks, begin, begin + bytesRead),
+  };
+}
+
+/**
+ * PERF: the switches and marks are read synchronously. A page needs some dozen tiny reads of them,
+ * and a trip through the thread pool takes far longer than such a read.
+ */
+function withFile<Value>(path: string, use: (file: number) => Value): Value {
+  const file = openSync(path, 'r');
+  try {
+    return use(file);
   } finally {
-    await data.close();
+    closeSync(file);
   }
 }
 
-/** Resolves with null if the part has no times, or if they cannot be read. */
-async function withMarks<Value>(
-  path: string,
-  use: (file: FileHandle) => Promise<Value>,
-): Promise<Value | null> {
+/** Returns null if the part has no times, or if they cannot be read. */
+function withMarks<Value>(path: string, use: (file: number) => Value): Value | null {
   try {
-    const file = await open(marksPath(path));
-    return await use(file).finally(() => file.close());
+    return withFile(marksPath(path), use);
   } catch {
     return null;
   }
 }
 
 /** The number of marks at the beginning of the file for which `isBefore` is true. */
-function countMarks(file: FileHandle, isBefore: (mark: TimeMark) => boolean): Promise<number> {
-  return countLeadingEntries(file, MARK_BYTES, async (index) => {
-    const [mark] = await readMarks(file, index, 1);
+function countMarks(file: number, isBefore: (mark: TimeMark) => boolean): number {
+  return countLeadingEntries(file, MARK_BYTES, (index) => {
+    const [mark] = readMarks(file, index, 1);
     return mark !== undefined && isBefore(mark);
   });
 }
 
 /** Finds by binary search how many entries at the beginning of a sorted file match. */
-async function countLeadingEntries(
-  file: FileHandle,
+function countLeadingEntries(
+  file: number,
   entryBytes: number,
-  matches: (index: number) => Promise<boolean>,
-): Promise<number> {
+  matches: (index: number) => boolean,
+): number {
   let low = 0;
-  let high = Math.floor((await file.stat()).size / entryBytes);
+  let high = Math.floor(fstatSync(file).size / entryBytes);
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (await matches(middle)) low = middle + 1;
+    if (matches(middle)) low = middle + 1;
     else high = middle;
   }
   return low;
 }
 
-async function readMarks(file: FileHandle, index: number, count: number): Promise<TimeMark[]> {
+/** The first MAX_TIME_MARKS of the marks that apply to the bytes between two positions. */
+function readMarksBetween(file: number, begin: number, end: number): TimeMark[] {
+  const first = Math.max(0, countMarks(file, ({ offset }) => offset <= begin) - 1);
+  const count = countMarks(file, ({ offset }) => offset < end) - first;
+  return readMarks(file, first, Math.min(count, MAX_TIME_MARKS));
+}
+
+function readMarks(file: number, index: number, count: number): TimeMark[] {
   const buffer = Buffer.alloc(count * MARK_BYTES);
-  const { bytesRead } = await file.read(buffer, 0, buffer.length, index * MARK_BYTES);
+  const bytesRead = readSync(file, buffer, 0, buffer.length, index * MARK_BYTES);
   return Array.from({ length: Math.floor(bytesRead / MARK_BYTES) }, (_, at) => ({
     offset: buffer.readDoubleBE(at * MARK_BYTES),
     time: buffer.readDoubleBE(at * MARK_BYTES + MARK_BYTES / 2),
@@ -307,17 +313,17 @@ interface Switches {
   readonly next: readonly number[];
 }
 
-async function readSwitches(file: FileHandle, position: number): Promise<Switches> {
-  const before = await countLeadingEntries(file, SWITCH_BYTES, async (index) => {
-    const [offset = 0] = await readPositions(file, index, 1);
+function readSwitches(file: number, position: number): Switches {
+  const before = countLeadingEntries(file, SWITCH_BYTES, (index) => {
+    const [offset = 0] = readPositions(file, index, 1);
     return offset <= position;
   });
-  return { before, next: await readPositions(file, before, MAX_SWITCHES) };
+  return { before, next: readPositions(file, before, MAX_SWITCHES) };
 }
 
-async function readPositions(file: FileHandle, index: number, count: number): Promise<number[]> {
+function readPositions(file: number, index: number, count: number): number[] {
   const buffer = Buffer.alloc(count * SWITCH_BYTES);
-  const { bytesRead } = await file.read(buffer, 0, buffer.length, index * SWITCH_BYTES);
+  const bytesRead = readSync(file, buffer, 0, buffer.length, index * SWITCH_BYTES);
   return Array.from({ length: Math.floor(bytesRead / SWITCH_BYTES) }, (_, offset) =>
     Number(buffer.readBigUInt64BE(offset * SWITCH_BYTES)),
   );

@@ -106,7 +106,8 @@ export class WorkflowLogs {
       const mayHaveNewOutput = isOnNode(task) || this.#hasChangedSinceLastRound(task);
       this.#lastStates.set(task.id, summarizeState(task));
 
-      const batch = mayHaveNewOutput && task.startedAt !== null ? this.#read(task) : null;
+      const hasLog = task.startedAt !== null && task.hasEmptyLog !== true;
+      const batch = mayHaveNewOutput && hasLog ? this.#read(task) : null;
       ahead.push({ task, batch });
       if (ahead.length >= MAX_CONCURRENT_READS) await printNext();
     }

@@ -19,6 +19,7 @@ export class RequestContext implements CallContext {
   readonly caller: Caller | null;
   readonly reply: FastifyReply;
   stamp: WriteStamp | undefined;
+  maxLogBytes: number | undefined;
   readonly #open: Set<RequestContext>;
   #controller: AbortController | null = null;
 

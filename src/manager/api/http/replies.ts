@@ -1,8 +1,10 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Histogram } from '../../../metrics/histogram.js';
 import { type Problem, problem } from '../../../protocol/errors.js';
+import { LOG_FRAME_TYPE, type RawOutput } from '../../../protocol/log-frames.js';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
 import type { Clock } from '../../../shared/clock.js';
+import { encodeFrame } from '../../../shared/log-frames.js';
 import type { Logger } from '../../../shared/logger.js';
 import { decodeToJson, findHolders } from '../../../shared/payload.js';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
@@ -27,6 +29,14 @@ export const getRouteName = (request: FastifyRequest): string =>
 /** Whether the response has payloads that the caller does not decode itself. */
 export const needsDecoding = (request: FastifyRequest, response: unknown): boolean =>
   request.headers[PAYLOADS_HEADER] !== '1' && findHolders(response).length > 0;
+
+function toBody(name: string, value: unknown): { type: string; body: string | Buffer } {
+  if (name === 'getLog') {
+    const { outputBytes, ...page } = value as RawOutput;
+    if (outputBytes) return { type: LOG_FRAME_TYPE, body: encodeFrame(page, outputBytes) };
+  }
+  return { type: JSON_TYPE, body: serializeResponse(name, value) };
+}
 
 /** Sends and counts all responses. Unexpected errors are also logged. */
 export class Replies {
@@ -74,7 +84,8 @@ export class Replies {
         // A long poll whose credentials became invalid has its response already.
         if (reply.sent) return;
         this.count(name, 200);
-        reply.code(200).header('content-type', JSON_TYPE).send(serializeResponse(name, value));
+        const { type, body } = toBody(name, value);
+        reply.code(200).header('content-type', type).send(body);
         this.observeDuration(name, startedAt);
       })
       .catch((error: unknown) => {

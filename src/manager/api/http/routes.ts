@@ -9,6 +9,7 @@ import type { AssignmentStreams } from './assignments.js';
 import { drained, RequestContext } from './context.js';
 import type { EventStreams } from './events.js';
 import { getInputParser } from './input.js';
+import { LargeLogPages } from './log-pages.js';
 import type { Replies } from './replies.js';
 import type { SubmitSockets } from './submit-sockets.js';
 import { queryCoercion } from './validate.js';
@@ -24,6 +25,7 @@ export interface RoutesOptions extends LocalServerOptions {
 /** Registers all routes of the table, with validation. */
 export function registerRoutes(app: FastifyInstance, options: RoutesOptions): void {
   const { handlers, replies, assignments, events, submitSockets, inFlight, clock } = options;
+  const largeLogPages = new LargeLogPages(options.bodies.maxBodyBytes);
   for (const name of Object.keys(routes) as RouteName[]) {
     const route: Route = routes[name];
     const coerceQuery = queryCoercion(contracts[name].query);
@@ -40,6 +42,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         coerceQuery(query as { [name: string]: unknown });
         const input = getInputParser(name)({ params, query, body });
         if (name === 'submitTasks') submitSockets?.offer(reply);
+        if (name === 'getLog') context.maxLogBytes = largeLogPages.admit(reply);
 
         if (name === 'watchAssignments')
           void assignments.serve(input as RequestInput<'watchAssignments'>, context);

@@ -141,6 +141,8 @@ export const ANONYMOUS_PEER: RemotePeer = { caller: null, admit: null };
 
 /** The owner of an accepted socket calls these for its events. */
 export interface AcceptedConnection {
+  /** Takes a binary message. Returns false unless it is a page of a log that was asked for. */
+  onFrame(frame: Buffer): boolean;
   /** Calls `onHandled` when the message is no longer needed: for a call, after its response. */
   onMessage(text: string, onHandled?: () => void): void;
   closed(): void;
@@ -239,6 +241,7 @@ export class WorkerGateway {
         }
         if (onHandled !== undefined) void Promise.resolve(call).finally(onHandled);
       },
+      onFrame: (frame) => this.#options.workerRequests.onFrame(socket, frame),
       closed: () => this.#onClose(connection),
       isRejoining: () =>
         this.#leader.ready && connection.node !== null && connection.streams.size === 0,

@@ -57,5 +57,8 @@ export function openLocalSocket(
     .then(() => admit?.(CONNECT_RULE) ?? null)
     .then(accept, refuse);
 
-  return createSocket((text) => receive(Buffer.from(text)));
+  return {
+    ...createSocket((text) => receive(Buffer.from(text))),
+    sendFrame: (frame) => process.nextTick(() => connection?.onFrame(Buffer.from(frame))),
+  };
 }

@@ -85,9 +85,10 @@ export function acceptWorkerConnections(
     sockets.handleUpgrade(request, socket, head, (accepted) => {
       const connection = gateway.accept(toMessageSocket(accepted, socket), peer);
       const receive = createInbox(connection, accepted, work, budget);
-      accepted.on('message', (data: Buffer, isBinary) =>
-        isBinary ? accepted.close(UNSUPPORTED_DATA, 'texts only') : receive(data),
-      );
+      accepted.on('message', (data: Buffer, isBinary) => {
+        if (!isBinary) receive(data);
+        else if (!connection.onFrame(data)) accepted.close(UNSUPPORTED_DATA, 'texts only');
+      });
       accepted.on('error', () => accepted.terminate());
       // The close waits in the work queue, behind the messages that came before it.
       accepted.on('close', () => work.add('worker', connection.closed));

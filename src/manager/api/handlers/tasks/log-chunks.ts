@@ -237,6 +237,18 @@ function findStoredTail(task: Task, { epoch, log }: LoggedAttempt): OutputTail |
   return isFromWorker ? result : null;
 }
 
+/** Whether the state alone shows that a finished task has written nothing, in any of its runs. */
+export function hasEmptyLog(task: Task): boolean {
+  const { finishedAt, attempts, logs } = task.status;
+  const [onlyAttempt] = attempts.length === 1 ? attempts : [];
+  if (finishedAt === null || onlyAttempt === undefined || logs.length > 0) return false;
+  // What is kept of a deleted task does not say whether it had logs.
+  if (task.own.links?.isDigest === true) return false;
+
+  const tail = findStoredTail(task, onlyAttempt);
+  return tail !== null && tail.output === '' && tail.outputOffset === 0;
+}
+
 function readStoredTail(tail: OutputTail, from: number, missing: string | null): Chunk {
   const { outputOffset } = tail;
   const skipped = Math.max(0, from - outputOffset);
@@ -258,14 +270,14 @@ async function fetchOutput(
   { nodeId, epoch }: LoggedAttempt,
   from: number,
   waitMs: number,
-  { forwarded, caller, signal, since }: ReadContext,
+  { forwarded, caller, signal, since, maxLogBytes }: ReadContext,
 ): Promise<LogResponse | NoResponse> {
   const deadline = clock.nowMs() + waitMs;
   const filter = since === undefined ? null : { since };
   const ownerToken = replica.state.access.nodeOwners.get(nodeId)?.token.id;
   const response = await workerRequests.log(
     nodeId,
-    { taskId: id, epoch, from, waitMs, ...filter },
+    { taskId: id, epoch, from, waitMs, ...filter, ...(maxLogBytes && { maxBytes: maxLogBytes }) },
     signal,
     ownerToken,
   );

@@ -32,7 +32,7 @@ import {
   readChunk,
 } from './log-chunks.js';
 
-/** Each reader can have 64 KiB in memory. */
+/** Each reader can have 64 KiB in memory. http/log-pages.ts limits the larger pages. */
 const MAX_READERS = 500;
 /** A worker that does not know the attempt yet is asked again after this long. */
 const RETRY_MS = 1000;
@@ -56,8 +56,8 @@ export function logHandlers(options: HandlersOptions) {
         await untilConsistent(replica, query.consistency);
 
         const { since, from = 0 } = query;
-        const { forwarded, signal, caller = null } = context;
-        const reader = { forwarded, signal, caller, since };
+        const { forwarded, signal, caller = null, maxLogBytes } = context;
+        const reader = { forwarded, signal, caller, since, maxLogBytes };
         const waitMs = requireDuration('wait', query.wait);
         const readFrom = (start: LogOffset) => readPage(options, id, start, waitMs, reader);
 
@@ -99,10 +99,13 @@ async function readPage(
       position = { epoch: position.epoch, from: 0 };
     } else {
       const from = attempt.epoch === position.epoch ? position.from : 0;
-      const chunk = await readChunk(options, task, attempt, from, remainingMs(), context);
+      // The reader has measured the link to this attempt's node only if it has read a page from there.
+      const reader = from > 0 ? context : { ...context, maxLogBytes: undefined };
+      const chunk = await readChunk(options, task, attempt, from, remainingMs(), reader);
       const next = getNextPosition(task, attempt, chunk);
 
-      const hasNews = chunk.written.output !== '' || chunk.missing !== null;
+      const hasOutput = chunk.written.output !== '' || chunk.written.outputBytes !== undefined;
+      const hasNews = hasOutput || chunk.missing !== null;
       if (hasNews || next === null) {
         const page = toPage(task, attempt, chunk, next);
         return continuesEarlierRun(logs, attempt) ? { ...page, continues: true } : page;

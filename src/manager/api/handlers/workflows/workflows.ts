@@ -37,6 +37,7 @@ import type { HandlersOptions } from '../options.js';
 import { DEFAULT_PAGE_SIZE, findVisibleTask, untilConsistent } from '../read-consistency.js';
 import { taskFilter } from '../tasks/filter.js';
 import { createListSource, readTaskPage } from '../tasks/list.js';
+import { hasEmptyLog } from '../tasks/log-chunks.js';
 import { submitSpec } from '../tasks/submit.js';
 import { WorkflowGraphs } from './graphs.js';
 import { locateRejection, toWorkflowSpec } from './spec.js';
@@ -199,6 +200,7 @@ export function workflowHandlers(options: HandlersOptions) {
             ...view,
             ...(pendingReason && { pendingReason }),
             ...(isRetrying(state, id) && { retrying: true as const }),
+            ...(task !== null && hasEmptyLog(task) && { hasEmptyLog: true as const }),
             ...(matrix && { matrix: getCombination(matrix, index) }),
           };
         },

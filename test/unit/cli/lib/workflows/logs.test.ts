@@ -55,6 +55,14 @@ function follow() {
   return { tasks, reads, print };
 }
 
+t.test('an empty log is not fetched', async (t) => {
+  const { tasks, reads, print } = follow();
+  tasks.set('w:a', { ...ENDED, hasEmptyLog: true });
+  tasks.set('w:b', { ...ENDED, log: Buffer.from('b\n') });
+  t.strictSame(await print(), ['b | b']);
+  t.equal(reads.total, 1);
+});
+
 t.test('lines stay whole, and are printed once', async (t) => {
   const { tasks, reads, print } = follow();
   const log = Buffer.from('one\ntwö\nthree');

@@ -12,6 +12,8 @@
  * 3. Later assignments have the version of the header, and avoid workers that do not know it.
  *
  * A history that began under cluster version 10, or on a worker of 0.13.0, has no rules version.
+ *
+ * `continueAsNew` keeps the rules version, and a fresh retry drops it.
  */
 
 import {

@@ -9,7 +9,23 @@
  * Once a task's undoing has begun (undo.ts), all earlier errors count as acted on. A retry then
  * withdraws only the error of an `undo`.
  *
- * Rules: docs/internals/history.md#retries.
+ * An entry that begins a step or children says how many entries the handler had seen. The header
+ * keeps the highest such number. A plain `retry` withdraws the failures, timeouts and the cancel
+ * from there on, by appending a `reopen` for each. It also opens the waits again that were open at
+ * the task's end. Children are retried only when their parent runs again.
+ *
+ * The retry is refused if it can withdraw nothing, the history has an error on which the handler
+ * has acted, and the task ended by that cancel or by an error that is not retryable. It is also
+ * refused if it depends on a child to which that applies. A child whose undoing has begun, or that
+ * cannot be retried, is noted in its parent's header, which keeps the last ten such children, so
+ * that a retry need not read all children. Other errors of the handler, and those of the engine,
+ * can always be retried, because a deploy may have repaired them.
+ *
+ * If the handler has acted on a cancel, a retry withdraws only the errors inside `nonCancellable`.
+ *
+ * A bulk retry asks `abandoned-children.ts` whether the ancestors of each child still wait for it.
+ * The leader asks during its search and before each slice, and `apply` asks again for a command
+ * with `unlessGivenUp`.
  */
 
 import type { TaskId } from '../../../model/ids.js';

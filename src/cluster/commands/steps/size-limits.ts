@@ -5,7 +5,24 @@
  *
  * `mayOverdraw(state, 0)` says that this overdraft is not used up yet.
  *
- * Rules: docs/internals/history.md#a-full-cluster.
+ * Histories count towards the limit of payloads, and open waits towards that of the state. Begun
+ * tasks may exceed both by a tenth, and their children may use half of that in the state. Beyond
+ * that tasks wait, and one can always go on:
+ *
+ * - a new task: it is refused.
+ * - the first step of a task: the task is postponed before its body runs, unless it is a child, or
+ *   no begun task is on a node.
+ * - a later step: the oldest begun attempt on each node still writes. The others keep their values,
+ *   and send them again.
+ * - children: one line of descent at a time may start them. Other parents are postponed, which
+ *   frees their slots.
+ * - a signal: it is refused, unless the task is waiting for it.
+ *
+ * A postponed attempt is over, so a step that was running beside the call runs again, with the same
+ * key. At one and a half times the limit of the state, two more rules protect the managers' memory.
+ * A line of descent that has 16 generations which did not fit fails with `childRefused`, so an
+ * endless recursion ends. And a task gets a third open wait only while all waits take less than a
+ * tenth of the limit.
  */
 
 import type { TaskId } from '../../../model/ids.js';

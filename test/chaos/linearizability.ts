@@ -1,3 +1,25 @@
+/*
+ * Checks that a cluster of real managers is linearizable under faults. For a longer run:
+ *
+ *   make check ONLY=linearizability MEMBER=faults ARGS='--seconds 600 --seed 7'
+ *
+ * `--history FILE` saves the history, and support/linearizability/main.ts checks a saved one with
+ * the Wing and Gong search and Lowe's memoisation. Each id is checked separately, because
+ * linearizability is local.
+ *
+ * Progress, not time, drives the run. A fault lasts until another manager leads and enough
+ * operations were acknowledged. The next one begins after the manager has recovered and more
+ * operations were acknowledged. The run fails if a phase takes more than 90 s. `--seconds` sets how
+ * long new faults are injected.
+ *
+ * A process that exits by itself is restarted whatever its exit code, as Docker and Kubernetes
+ * would, so that the checks see what it does next. The exit still fails the run.
+ *
+ * `strandedLeader` reliably exposes stale reads. The leader is paused, and a new leader
+ * acknowledges a task. The old leader resumes in a partition, with reads of that task waiting in
+ * its socket. Only a quorum check can keep it from serving them.
+ */
+
 import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -21,7 +43,7 @@ export type Phase = (stage: Stage) => Promise<void>;
 /**
  * Kills, partitions and freezes real managers while clients submit, read and cancel the same few
  * tasks at every manager. The responses form a history, which is then checked for linearizability.
- * README.md describes the format.
+ * support/linearizability/history.ts describes the format.
  */
 export interface HistoryRunOptions extends Pick<LocalClusterOptions, 'mainOf'> {
   /** A sequence of faults or phases, or random faults for a number of seconds. */

@@ -77,7 +77,8 @@ export async function runStorageKill(
 
       while (model.writes < found.writes)
         model = draw(model, seeded(seed + model.writes), true).after;
-      // A torn batch is dropped, but its term and vote stay (docs/decisions/disks.md#torn-writes).
+      // A torn batch is dropped, but its term and vote stay
+      // (docs/decisions/cluster.md#torn-writes).
       const { term, vote } = draw(model, seeded(seed + model.writes), true).after;
       if (
         found.writes === acknowledged &&

@@ -166,7 +166,7 @@ const IMPURE: readonly [RegExp, string][] = [
   [/\bDate\b|\bperformance\b/, 'a clock: pass the time in as a value'],
   [/\bMath\.random\b|\bcrypto\b/, 'randomness: pass it in as a value'],
   [/\bprocess\b\.|\bglobalThis\b/, 'process: pure code must not depend on it'],
-  // Checksums and decompression are functions of their input (docs/decisions/state.md).
+  // Checksums and decompression are functions of their input (docs/decisions/cluster.md#state).
   [/from ['"]node:(?!zlib['"])/, 'a node: import: pure code must not reach the system'],
 ];
 /** Packages with one importer, so that replacing one is a change to one file. */

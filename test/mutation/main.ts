@@ -1,4 +1,9 @@
-/** The command that plants each known bug, and fails if no checker detects the bug. */
+/**
+ * The command that plants each known bug, and fails if no checker detects the bug.
+ *
+ * A mutant refers to a test by the beginning of its title. Only that test runs, and only its own
+ * failure counts. A check that never ends also counts as a catch, and is reported as `hung`.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

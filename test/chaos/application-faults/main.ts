@@ -1,6 +1,22 @@
 /**
- * Installs examples/bookshop once, and runs a week for each of SEEDS, as in `SEEDS=3` or
- * `SEEDS=1..10`. See README.md.
+ * A week of faults: examples/bookshop goes from empty machines through all its troubles, while
+ * visitors place four orders a second. Faults where two features meet show here. This file installs
+ * the shop once, and runs a week for each of SEEDS, as in `SEEDS=3` or `SEEDS=1..10`.
+ * `TROUBLES='newsletter,reboot'` chooses the troubles, `READERS=2000` shortens the newsletter, and
+ * `KEEP_LOGS=1` keeps the logs.
+ *
+ * A seed fixes the order of the troubles, their overlaps and their victims, but not the timing. A
+ * week that fails leaves its logs in `.out`. It needs root, the npm registry, Docker, PostgreSQL,
+ * Traefik, Pebble, BusyBox, and a `TEST_PYTHON` with Django 6, gunicorn and psycopg.
+ *
+ * The limit on a recovery is in real time, so the week needs about one core. Four orders a second
+ * would miss a short gap. So during a deploy that overlaps nothing, visitors also view the first
+ * page 25 times a second.
+ *
+ * The machines are namespaces that share `/srv`. A reboot kills their processes, but keeps the
+ * cache of their disks. A loop restarts managers and workers in place of systemd. They all use the
+ * host's control groups. Traefik's image is a stand-in with the same program, and the Python
+ * packages other than ours come from `TEST_PYTHON`.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';

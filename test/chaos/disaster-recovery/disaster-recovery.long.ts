@@ -1,4 +1,52 @@
-/** A night on which the bookshop loses all its machines. README.md describes the steps. */
+/**
+ * A night on which the bookshop loses all its machines, while visitors place four orders a second.
+ * It takes about half an hour. `STEPS=1,3` chooses steps, and step 4 also plays step 3.
+ *
+ * 1. Routine work sends no message. The operator tests a restore of the database on the database's
+ *    own node. That test must pass, while the live database keeps running and no order is refused.
+ *    The operator then deploys a release of the shop, upgrades every machine with `quorate cluster
+ *    apply` to a later release, and restarts Docker with live restore. When no alert is left, the
+ *    check waits for a heartbeat that comes at least 90 s later. No message may have arrived by
+ *    then. Traefik's container must still be the same, and no order may be lost.
+ * 2. The database's machine dies. A message about the database must arrive within three minutes.
+ *    The one command of the bookshop's README must bring the shop back on the other node. The
+ *    operator then replaces the dead machine, and the end of every problem must be announced.
+ * 3. All machines are destroyed, and the heartbeat stops. The operator gets three machines with new
+ *    addresses, and a computer that has only SSH access, the store's credentials, the recovery key,
+ *    and cluster.yaml with the two files that it names. The operator types the commands of the
+ *    guide, and adds `--yes` in place of answering the question. The heartbeat and the backups must
+ *    work again afterwards.
+ * 4. The new machines are destroyed too. The operator restores the cluster's backup from step 3 a
+ *    second time, with `--backup ID`, on three more machines. That backup knows nothing of the
+ *    first restore. The database must nevertheless come from the newest dump, which the first
+ *    restored cluster has made.
+ *
+ * After steps 2 to 4, the database must have every order that was acknowledged before its last
+ * backup began, unless an earlier step has lost that order. After steps 3 and 4, the first order
+ * must get a higher epoch than an order just before the loss. No card may ever be charged twice.
+ *
+ * The check does not wait for the hourly backups. It asks for a backup of the database about five
+ * seconds before each loss, so the number of lost orders says nothing about a real shop, which can
+ * lose up to an hour of orders. In step 2 the database is older than the cluster's state, and in
+ * steps 3 and 4 it is newer.
+ *
+ * The check rebuilds `.out/next-build` when it starts, so do not run it beside another
+ * check that uses that folder.
+ *
+ * The machines have no internet, so the check stands in for three things:
+ *
+ * - Debian's packages. prepare.sh runs, but its `apt-get` only starts Docker. The programs come
+ *   from this computer (`software.ts`).
+ * - The shop's release. It is built once by the README, and copied to each node. After a real loss,
+ *   the operator must repeat the README's section "Install a release" on each new node, which takes
+ *   additional commands and time.
+ * - The registry and DNS. The check loads a stand-in for Traefik's image, which has the real
+ *   program. It also changes the domain's record for the visitors and for Pebble, which issues the
+ *   certificates.
+ *
+ * The check creates the database's volume on the third machine. If the database shared the second
+ * machine with Traefik, one command would not be enough in step 2.
+ */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { findObstacle, runInBed } from '../../e2e/installer/bed.js';

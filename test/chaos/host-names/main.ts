@@ -1,9 +1,29 @@
 /**
- * Runs real managers, a worker and a name server in namespaces (README.md).
+ * The simulation has no host names or addresses, so this check runs real managers, a worker and a
+ * name server in namespaces. It needs root, `ip` and `nft`.
  *
  *   SEEDS=1..30 node dist/test/chaos/host-names/main.js     the seeds
  *   node dist/test/chaos/host-names/main.js stories         all fixed stories
  *   node dist/test/chaos/host-names/main.js debian 7        one story and one seed
+ *
+ * A seed chooses three or five managers, IPv4 or IPv6 alone, TLS or plain HTTP, and names or IP
+ * addresses. In each of five rounds, it changes addresses, makes names slow, wrong or absent,
+ * blocks ports, separates two followers, or restarts managers. These promises must hold 30 s after
+ * each change:
+ *
+ * - If a majority of the managers can reach each other in both directions, there is a leader.
+ * - A manager accepts a write if it can reach the leader's API and peer port, and the leader can
+ *   reach its peer port.
+ *
+ * After each round, the seed asks `ok-to-stop` about one manager, which is usually the leader. If
+ * the stop is allowed, the seed stops that manager, and a leader must accept a write within 30 s.
+ * The stop must be allowed if a majority of the other managers can reach each other and the leader.
+ *
+ * At the end, everything is repaired, and every acknowledged task must have succeeded.
+ *
+ * A seed repeats its faults, but not their timing or who leads. A run that fails prints its faults,
+ * and names a folder with the log of each machine. `JOBS` sets how many runs share the machine, and
+ * `BUILD` names the folder of another build to test.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';

@@ -4,6 +4,9 @@
  *
  * The directories `stopped` and `killed` have the same state: the first in its records, and the
  * second only in its log. `recovered` and `restored` are the results of a recovery and a restore.
+ *
+ * `machines.tar.gz` has a killed agent and a killed worker (machine-story.ts), and `rules/` has a
+ * short log for each story of a rule that the next release has brought.
  */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -26,7 +26,7 @@ async function readState(folder: string, directory: string) {
 
 t.test('each rule has a story in rule-stories.ts, or is not read by apply', async (t) => {
   const covered = [...Object.keys(RULE_STORIES), ...Object.keys(RULES_OUTSIDE_APPLY)];
-  t.same(covered.sort(), Object.keys(RULES).sort(), 'see README.md in this folder');
+  t.same(covered.sort(), Object.keys(RULES).sort(), 'see test/README.md');
   for (const path of Object.values(RULES_OUTSIDE_APPLY))
     t.ok(existsSync(join(packageRoot(), path)), path);
 });

@@ -1,4 +1,27 @@
-/** Follows docs/operations/upgrade.md on a cluster under load: up, back, up again, and finish. */
+/**
+ * Follows docs/operations/upgrade.md on a cluster under load: up, back, up again, and finish.
+ *
+ * It needs root, Docker, Traefik, BusyBox, Pebble and MinIO. With a built clone of the previous
+ * release, run it as:
+ *
+ *   BASE_BUILD=../previous node dist/test/compatibility/upgrade/cluster.js
+ *
+ * This file and its neighbours, which run.sh starts, pass if:
+ *
+ * - Every acknowledged task succeeds with its own value, and no attempt fails or is lost. Only
+ *   sagas fail, on purpose.
+ * - Each step of a failed saga is undone once, in reverse order. Nothing is undone in a saga that
+ *   succeeds, or up to an irreversible step.
+ * - An effect repeats only after an attempt that the restart of its worker has interrupted.
+ * - No period has more starts than its rate limit allows.
+ * - No submit and no request to the application fails. Traefik does not retry.
+ * - No step replaces or restarts a container, including the Traefik that the previous release has
+ *   deployed from its `deploy/traefik/traefik.yaml`. Applying an unchanged file does not either.
+ * - No restart of a worker or an agent counts as a crash.
+ * - No line of a container's log is lost or repeated.
+ * - The backup from before the upgrade can be restored, and has all tasks.
+ * - `quorate verify` finds the managers consistent after each restart.
+ */
 import { join } from 'node:path';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
 import { skipWithout } from '../../support/backups/stores.js';

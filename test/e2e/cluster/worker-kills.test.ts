@@ -15,8 +15,8 @@ const TASKS = 8;
  */
 const LEADER_DIES_MS = process.env['LEADER_DIES_MS']?.split(',').map(Number);
 /**
- * The time within which a dead worker's tasks run elsewhere (docs/decisions/failover.md). Only the long
- * form enforces it.
+ * The time within which a dead worker's tasks run elsewhere (docs/decisions/cluster.md#failover).
+ * Only the long form enforces it.
  */
 const PROMISED_MS = 12_000;
 

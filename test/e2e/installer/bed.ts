@@ -1,4 +1,30 @@
-/** Machines with real systemd and sshd, and the computer of a user who reaches them: README.md. */
+/**
+ * Machines with real systemd and sshd, and the computer of a user who reaches them. Each machine is
+ * a systemd that runs as process 1 of its own namespaces, so it boots in a few seconds and needs no
+ * QEMU. The machines have no Node.js and no internet.
+ *
+ * `runInBed` executes the test file a second time, inside new pid, mount and network namespaces.
+ * That second process is the user's computer. Code outside the callback runs in both processes, so
+ * keep all work inside the callback, and await each test.
+ *
+ * The user's key is accepted for every account of a machine, so a test of `sudo` only has to create
+ * an account.
+ *
+ * The bed needs root, cgroup v2 (a hybrid hierarchy is enough), `ssh`, `ip` and `debootstrap`.
+ * Without them, a test file prints `SKIPPED` with the reason, and reports a skipped test. If
+ * `REQUIRED_TOOLS` lists `debootstrap`, that skip is a failure.
+ *
+ * The first run builds a Debian tree, which takes a few minutes. The tree is kept in the folder
+ * that `MACHINE_TREE` names, by default `.out/machine-tree`. Delete that folder after you have
+ * changed `tree.ts`.
+ *
+ * The mounts and bridges exist only in the namespaces of the test. When the test ends, even by
+ * SIGKILL, a separate process kills whatever still runs, and removes the cgroups and the disks.
+ *
+ * The machines share the host's kernel, clock and architecture. They have no container engine
+ * unless a test brings one. They may lack the memory and CPU controllers. `make check ONLY=systemd`
+ * tests limits in a QEMU guest.
+ */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {

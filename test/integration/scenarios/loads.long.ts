@@ -1,5 +1,5 @@
 /**
- * Plays the scenarios again under the background loads of loads.ts. See README.md.
+ * Plays the scenarios again under the background loads of loads.ts.
  *
  * A scenario measures some figures, and `checkPlay` asserts that each is within its bound.
  */

@@ -1,4 +1,10 @@
-/** The loads under which each scenario is played again. A load may delay work, but not change it. */
+/**
+ * The loads under which each scenario is played again. A load may delay work, but not change it.
+ *
+ * Every task must end, and each bound still holds, except for figures named `...Seconds`. A
+ * program that counts something at its end calls `finish` first. In `under`, a scenario gives other
+ * bounds for a load, including bounds for times, or says why that load has no meaning.
+ */
 import type { Application, WorkerOptions } from './scenario.js';
 
 /** Runs before each worker starts, and returns the options that the worker gets. */

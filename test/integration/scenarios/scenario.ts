@@ -1,4 +1,15 @@
-/** Plays a user's program on any build, in virtual time, and measures what that user sees. */
+/**
+ * Plays a user's program on any build, in virtual time, and measures what that user sees.
+ *
+ * Every scenario has these figures, in which tasks that retention has deleted are not counted:
+ *
+ * - `failed`: tasks that failed for good.
+ * - `unfinished`: tasks that had not ended when the program did.
+ * - `repeated`: calls of `effect` with a key that was used before.
+ * - `longestSeconds`: the longest time from the submit of a task to its end.
+ *
+ * For the figures that a program returns, lower is better too.
+ */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -13,7 +24,7 @@ export type Figures = Readonly<Record<string, number>>;
 /** One play of a program, and what its user may see. */
 export interface Play {
   readonly name: string;
-  /** The program. It may return figures beside those that every scenario has (README.md). */
+  /** The program. It may return figures beside those that every scenario has. */
   run(app: Application): Promise<Figures> | Promise<void>;
   /** The bound of each figure. One that is not listed must be 0. */
   readonly max: Figures;

@@ -1,5 +1,5 @@
 /**
- * Plays each scenario of this folder. See README.md.
+ * Plays each scenario of this folder. See test/README.md#scenarios.
  *
  * A scenario measures some figures, and `checkPlay` asserts that each is within its bound.
  */

@@ -1,4 +1,27 @@
-/** The command that generates faults, and reports which of them the tests notice. */
+/**
+ * The command that generates faults, and reports which of them the tests notice.
+ *
+ * The program first runs the tests without any fault. For each fault, it notes the tests in which
+ * the faulty condition would have had another value than the real condition. These tests *reach*
+ * the fault. The program then turns the fault on, and runs only these tests, cheapest first.
+ *
+ * - `caught`: a test fails with the fault, and passes without it.
+ * - `hung`: a test is still running after five times its usual time plus two minutes. This counts
+ *   as noticed.
+ * - `survived`: all tests that reach the fault pass. Write a test, unless the fault changes no
+ *   behaviour.
+ * - `undecided`: the tests have used up the CPU time of `--max-seconds` without a failure. This
+ *   counts as not noticed.
+ *
+ * The bundles would not contain the fault, so the tests run in a copy of the project in which the
+ * `quorate` command uses the unbundled code. A test that fails there without a fault is reported
+ * and left out. The tests in `e2e/` do not count, because they take too long.
+ *
+ * Why not StrykerJS? Its release 10 asks for Node.js 22, and we also test on Node.js 20. Its runner
+ * for tap treats a whole file as one test, and many of our files need ten seconds of CPU, so a
+ * sample would take hours. Its instrumenter alone would add 67 packages, to replace about a hundred
+ * lines on top of the parser that `test/mutation/refusal-coverage` already uses.
+ */
 import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

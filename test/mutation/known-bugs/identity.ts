@@ -2,7 +2,7 @@ import { type Mutant, mutant, sim, unit } from '../mutant.js';
 
 /**
  * Bugs in manager identity: founding, disk replacement, old copies of disks, eras
- * (docs/decisions/membership.md).
+ * (docs/decisions/cluster.md#membership).
  */
 
 const DECIDE = 'src/manager/bootstrap/decide.ts';

@@ -1,6 +1,20 @@
 /**
  * Finds refusals and their conditions in source code. In `if (!task || isOld) return stale()`, the
- * refusal is `stale()`, and its operands are `task` and `isOld`. README.md has the rules.
+ * refusal is `stale()`, and its operands are `task` and `isOld`. A refusal is:
+ *
+ * - an object with the `code` of an outcome and no `revision`, or with a `verdict`;
+ * - a returned string other than `accepted`, or `epoch(0)`, in a function whose return type has
+ *   `Outcome`, `Rejection`, `Refusal` or `Verdict` in its name;
+ * - each call, returned variable or spread that passes a refusal on. So a shared check such as
+ *   `checkSpace` must refuse once for each of its callers.
+ *
+ * Its operands are the parts of the conditions around it, and of an early return just before it.
+ * They are followed into variables, and into the `boolean` functions of `src/cluster/commands`. Any
+ * other call is one operand. Exceptions, and commands that succeed without doing anything, are not
+ * refusals.
+ *
+ * The branch coverage of c8 would not do: it shows that the last operand of `a || b` was evaluated,
+ * but not that it was ever true.
  */
 import { SourceMap } from 'node:module';
 import { type AnyNode, type ObjectExpression, parse } from 'acorn';

@@ -1,4 +1,22 @@
-/** `make check ONLY=refusals`: runs the tests of refusals on instrumented commands. See README.md. */
+/**
+ * `make check ONLY=refusals` runs the tests in test/integration/cluster/refusals on instrumented
+ * commands, and names each gap. This is what to add for each message:
+ *
+ * - `no test is refused here`: a command that gets this refusal.
+ * - `no test is refused because this is true` (or `false`): a command that gets the refusal through
+ *   this operand.
+ * - `no test makes this false` (or `true`): a command that passes this operand.
+ *
+ * A refusal counts only within these methods of `Story`, which all assert the outcome:
+ *
+ * - `refuses` asserts that the state is unchanged, on three replicas.
+ * - `refusesAfter` does so for a refusal that depends on the rest of its batch.
+ * - `refusesWithEffect` is for the few that change the state by design, such as a write that
+ *   postpones its task. The test asserts that change.
+ *
+ * If no command can give an operand a value, simplify the condition. Failing that, list it in
+ * `impossible.ts` with the reason.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { register } from 'node:module';
 import { join } from 'node:path';

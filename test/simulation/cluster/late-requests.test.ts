@@ -4,7 +4,7 @@
  * Real clients write and read one setting of a queue. Their network holds back some writes for up
  * to 30 s, while the client repeats the call and goes on. Leaders crash or are cut off meanwhile.
  * Only one client writes, because a repeat may overwrite the concurrent write of another client
- * (docs/decisions/failover.md#requests-that-arrive-late).
+ * (docs/decisions/cluster.md#requests-that-arrive-late).
  */
 import { QuorateClient } from '../../../src/client/index.js';
 import type { WriteStamp } from '../../../src/protocol/late-write-headers.js';

@@ -1,6 +1,6 @@
 /**
  * How soon a dead worker's task runs elsewhere when leaders die as well
- * (docs/decisions/failover.md). Whole managers and workers, virtual time.
+ * (docs/decisions/cluster.md#failover). Whole managers and workers, virtual time.
  *
  * `scenario.begin` submits a task and waits until it runs.
  */

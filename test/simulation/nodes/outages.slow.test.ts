@@ -1,6 +1,6 @@
 /**
  * A short network cut loses no healthy node, and hides no dead node
- * (docs/decisions/failover.md#network-outages). Whole managers and workers, virtual time.
+ * (docs/decisions/cluster.md#network-outages). Whole managers and workers, virtual time.
  */
 import t from '../../support/exact-tap.js';
 import { Scenario } from '../story.js';

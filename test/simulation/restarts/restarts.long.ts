@@ -1,4 +1,4 @@
-/** The long form of restarts.slow.test.ts: random calls with many seeds. See README.md. */
+/** The long form of restarts.slow.test.ts: random calls with many seeds. See ../README.md. */
 import { resolve } from 'node:path';
 import t from '../../support/exact-tap.js';
 import { getSeeds } from '../../support/simulated/seeds.js';

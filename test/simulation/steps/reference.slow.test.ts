@@ -1,5 +1,5 @@
 /**
- * Generated handlers, with a fault at every point, against plain async functions (README.md).
+ * Generated handlers, with a fault at every point, against plain async functions.
  *
  * A trial runs a generated program once as a durable task. A point is a moment at which a fault can
  * strike, such as a commit or either end of a step. `judge` throws if the trial differs from the

@@ -111,7 +111,7 @@ export class DiskFaults {
 
   /**
    * An old copy is detectable only if peers have seen a later start of the disk
-   * (docs/decisions/disks.md).
+   * (docs/decisions/cluster.md#disks).
    */
   #isSeenByPeers({ config, beside }: SimManager): boolean {
     return this.#world.managers.every(

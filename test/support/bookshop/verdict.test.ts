@@ -1,5 +1,5 @@
 /**
- * Tests the verdict on a week of operation (README.md). Each case changes the evidence of a good
+ * Tests the verdict on a week of operation (verdict.ts). Each case changes the evidence of a good
  * week, and names the only fault that the verdict must then report, or null if there is none.
  *
  * The week runs a bookshop through *troubles*, such as a reboot. A *span* is the time of one

@@ -1,4 +1,32 @@
-/** Judges a week by what the visitors, the providers, the database and the operator have seen. */
+/**
+ * Judges a week by what the visitors, the providers, the database and the operator have seen.
+ *
+ * - Orders. No accepted order is lost, charged twice or left without its mails. A deploy that
+ *   overlaps nothing fails no request. An order may be refused only during a trouble or within 30 s
+ *   of its end, and neither the newsletter nor the outage of the payment API counts as such a
+ *   trouble. The week prints how many orders were refused in each trouble.
+ * - Mails. Each mail has exactly one task, and that task never starts before its order has been
+ *   committed. A mail may arrive once more for each attempt of its task that was lost or
+ *   interrupted.
+ * - A long outage. While the payment API is down, the operator runs `quorate status` every ten
+ *   seconds. From 150 s after the beginning of the outage, every run must name the queue `order` in
+ *   the alert `queueFailing`, except within a minute of another trouble that can disturb the
+ *   cluster. The outage usually lasts only ten seconds, so this rule is checked by the member
+ *   `payment-outage`, which sets `OUTAGE_SECONDS=300`.
+ * - The end. After the last recovery, the cluster gets another 30 s. No job may then be unfinished,
+ *   and `quorate verify` must find the managers equal. `quorate status` may show only two alerts:
+ *   `rolloutRolledBack` if the broken deploy was the last rollout, and `tasksFailed` if a job has
+ *   really failed.
+ *
+ * A recovery begins when no trouble is left. It ends when the site has accepted eight orders in a
+ * row, and those and all earlier ones are complete, with their mails. So it takes about three
+ * seconds even if nothing was wrong.
+ *
+ * The limit is 30 s. After an outage of the payment API or a rotation, the longest backoff that it
+ * can have caused is added. After the outage of five minutes, the worker gets another 100 s for the
+ * 1,200 orders that have piled up. The limit also grows by the time for which the cluster reports a
+ * quarantine or a slowed node.
+ */
 import type { Alert } from '../../../src/model/alert.js';
 import type { AttemptOutcome } from '../../../src/model/task.js';
 import { HANDED_BACK } from '../../../src/model/tasks/prefetch.js';

@@ -1,5 +1,5 @@
 /**
- * What the tests of refusals share. test/mutation/refusal-coverage/README.md describes the check of
+ * What the tests of refusals share. test/mutation/refusal-coverage/main.ts describes the check of
  * their coverage.
  */
 import assert from 'node:assert/strict';

@@ -1,9 +1,15 @@
+/*
+ * A line of a history looks like this:
+ *
+ *   {"process":4,"op":"submit","input":{"id":"task-7","payload":"p1"},
+ *    "output":{"result":"created"},"start":120394,"end":123871,"ok":true}
+ */
+
 import { createReadStream } from 'node:fs';
 import { createInterface } from 'node:readline';
 
 /**
- * An operation history: client requests, their responses and their times. One JSON object per line;
- * the format is in test/chaos/README.md.
+ * An operation history: client requests, their responses and their times. One JSON object per line.
  */
 export interface Operation {
   /**

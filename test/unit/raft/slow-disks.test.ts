@@ -1,5 +1,6 @@
 /**
- * Elections and commits on slow disks, and reports of a dead leader (docs/decisions/failover.md).
+ * Elections and commits on slow disks, and reports of a dead leader
+ * (docs/decisions/cluster.md#failover).
  *
  * A `Network` is a cluster of Raft cores, and a `Solo` is one core whose peers the test plays. In a
  * `Solo`, and with `lazyDisk`, a write stays pending until `persist`.

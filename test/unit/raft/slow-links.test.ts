@@ -1,4 +1,4 @@
-/** An append that takes many election timeouts to arrive (docs/decisions/failover.md). */
+/** An append that takes many election timeouts to arrive (docs/decisions/cluster.md#failover). */
 import t from '../../support/exact-tap.js';
 import { Network, OPTIONS, sid } from '../../support/raft/network.js';
 

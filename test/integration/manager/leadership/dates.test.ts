@@ -1,6 +1,6 @@
 /**
  * Durations are independent of wall clocks, and dates follow the majority of them
- * (docs/decisions/time.md). Uses virtual time.
+ * (docs/decisions/cluster.md#time). Uses virtual time.
  *
  * The state stores *cluster time*, which never runs backwards. A *date* is the cluster time plus
  * the `aheadMs` of the current clock *segment*. When wall clocks are set (here with `jumpWall`),

@@ -1,5 +1,5 @@
 /**
- * The managers' side of a task's history (docs/internals/history.md).
+ * The managers' side of a task's history (docs/internals/state.md#the-history-of-a-task).
  *
  * A history is the list of entries from which a handler continues. An attempt appends its steps and
  * waits with `cluster.write`, which returns the managers' verdict. The managers append `end N` when

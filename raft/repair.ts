@@ -23,8 +23,30 @@
  * - If two of three servers are marked, they will be repaired if the third server is still the
  *   leader. Otherwise no leader can be elected.
  *
+ * Why a repair is safe: Let S be a damaged server whose log ended at index L in term t. That pair
+ * is its mark.
+ *
+ * - *Any entry committed with S's acknowledgement was committed in a term V <= t.* A leader counts
+ *   replicas only for entries of its own term (paper, 5.4.2), so S held an entry of term V.
+ *   Committed entries are never truncated, and terms never decrease along a log.
+ * - *Every leader of a term U > t holds all those entries.* Its voters and the committing quorum
+ *   share a server. If that is not S, the usual argument applies. If it is S, then S voted either
+ *   before the damage, with its whole log, or after the mark was cleared, when it held the entries
+ *   again.
+ * - *If S has an entry of term U > t*, its log matches that leader's up to there. So it holds every
+ *   entry that was committed with its acknowledgement.
+ * - *If S's commit index is at least L*, the same is true, because S acknowledged nothing above L.
+ * - *The leader's last index is a valid L* if it was read after S restarted, which a nonce in the
+ *   request ensures. That log holds everything committed in earlier terms, and everything S
+ *   acknowledged in this one.
+ * - A leader may still count an old acknowledgement from S. The rest of that quorum holds the
+ *   entry, and S helps elect no server that lacks it.
+ * - A slot may describe a batch that was still pending. Its term and vote are at least as new as
+ *   the acknowledged ones. If it truncated the log, the leader lacked those entries, so they were
+ *   not committed.
+ *
  * Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST'18).
- * Proof: docs/decisions/disks.md#disk-damage.
+ * Reasons: docs/decisions/cluster.md#disk-damage.
  */
 
 import type { RepairMark } from './entry.js';

@@ -14,8 +14,6 @@
  *   limit. Damage raises the count to that limit at once. The count also catches a process that
  *   never lives long enough for the check, and one that LevelDB aborts while it compacts a damaged
  *   table.
- *
- * The reasons are in docs/decisions/disks.md#checks-after-the-start.
  */
 
 import { randomUUID } from 'node:crypto';

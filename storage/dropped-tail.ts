@@ -9,7 +9,26 @@
  * also gets a repair *mark*, so that the server does not vote until it has them again
  * (raft/repair.ts).
  *
- * Reasons: docs/decisions/disks.md#torn-writes.
+ * A power cut during a sync can leave the new size of a file with only some of its sectors. Damage
+ * to the last acknowledged batch can look similar. The first case that fits the unreadable part of
+ * the write-ahead file decides:
+ *
+ * 1. Damaged: The position file says that its batch was acknowledged, or a later batch shows that
+ *    it was synced (repair.ts).
+ * 2. Corrected: One flipped bit explains it, and the records' own checksums confirm that. The batch
+ *    is kept, which is safe whether or not it was acknowledged.
+ * 3. Torn: The file ends early or with zeros, or the first bad fragment has a sector of zeros,
+ *    which is etcd's test. A power cut can do this to all managers together, so the manager votes
+ *    at once.
+ * 4. In doubt: Anything else. One of three or more voters gets a mark, unless the position file
+ *    shows that no entry is missing. A single voter has nobody to ask. Each of two voters has every
+ *    committed entry and refuses its vote to a shorter log, so a mark would only prevent every
+ *    election.
+ *
+ * Only the position file can prove that a dropped write held no acknowledged entry. Without that
+ * proof, a single voter raises the alert `lastWriteDamaged`, also for a torn write.
+ *
+ * Limits: docs/decisions/cluster.md#torn-writes.
  */
 
 import type { HardState, IndexedConfiguration, RepairMark } from '../raft/entry.js';

@@ -239,7 +239,7 @@ class Engine implements Storage {
 
   /**
    * Writes the position as a note if the newest slot allows that, and otherwise as a slot. PERF:
-   * writing a synced slot for each batch would double the number of syncs (README.md).
+   * writing a synced slot for each batch would double the number of syncs (position.ts).
    */
   #writePosition(position: Position): Promise<void> {
     const slot = this.#newestSlot;

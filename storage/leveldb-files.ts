@@ -29,7 +29,7 @@ import {
 import { findBlockDamage, readFirstVersion } from './leveldb/table.js';
 import { isRecordIntact } from './record.js';
 
-/** The end of a file, which a crash may have left unfinished (docs/decisions/disks.md). */
+/** The end of a file, which a crash may have left unfinished (docs/decisions/cluster.md#disks). */
 export interface TornTail {
   readonly file: string;
   readonly offset: number;

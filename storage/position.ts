@@ -23,7 +23,9 @@
  *   database is lost too, the server must assume that it has acknowledged the whole reach.
  * - If the database is behind the acknowledged head, it has lost data (storage/repair.ts).
  *
- * Reasons: docs/decisions/disks.md#position-notes.
+ * Notes are safe because entries that were acknowledged after a slot have the term of its last
+ * entry and lie within its reach, so a repair's mark covers them. The leader lowers a mark that
+ * covers too much. On a machine without a boot id, every start is treated as a reboot.
  */
 
 import { crc32 } from 'node:zlib';

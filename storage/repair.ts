@@ -19,7 +19,7 @@
  * - The repair is written as one synced batch. Until that batch is durable, the evidence of the
  *   damage stays on disk.
  *
- * Source and proof: docs/decisions/disks.md#disk-damage.
+ * raft/repair.ts has the source and the proof.
  */
 
 import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';

@@ -9,6 +9,15 @@
  * `checksum` is the CRC-32 of all bytes before it in the chunk. `stream` is the CRC-32 of the first
  * chunk's body, and identifies the snapshot. `total` is the CRC-32 of all bodies that hold records.
  * If a receiver has got all chunks without a gap, it has exactly what was sent.
+ *
+ * `chunks(from)` can start at any chunk, so a broken stream can continue where it stopped. For that
+ * purpose, the receiver keeps its stage for 60 s, and the sender keeps its view of the database for
+ * 30 s. The stream starts from the beginning if a chunk is damaged, if the state or the leadership
+ * has changed, or after a restart.
+ *
+ * A stream keeps at most 16 chunks (`snapshotWindow`) in memory, counting both ends together. A
+ * chunk holds 256 KiB, or a single record that is larger than that. A sender has one stream for
+ * each peer, and a receiver has only one stream at a time.
  */
 
 import { isDeepStrictEqual } from 'node:util';

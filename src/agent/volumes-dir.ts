@@ -1,8 +1,11 @@
 /**
  * Where an agent keeps its volumes. For the data directory `data`, the preferred place is beside
  * it, in `data-volumes`, so that the volumes survive if somebody replaces the manager's data. If
- * that place is unusable or may not be durable, the volumes lie inside, in `data/volumes`. See
- * docs/decisions/services.md#where-an-agent-keeps-volumes.
+ * that place is unusable or may not be durable, the volumes lie inside, in `data/volumes`.
+ *
+ * They stay inside only if the data directory is a mount point, or its parent is not writable:
+ * beside it may be the file system of a container. A directory remembers that it was a mount point,
+ * so that an agent on the host does not move them out of reach.
  */
 import * as fs from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';

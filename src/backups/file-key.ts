@@ -7,7 +7,8 @@
  *   --- MAC             authenticates the header with the file's key
  *
  * The client needs this step to restore a volume. The library for age can do it too, but would more
- * than double the bundle of every application (docs/decisions/backups.md). So do not import age.ts.
+ * than double the bundle of every application (docs/decisions/operations.md#backups). So do not
+ * import age.ts.
  */
 import {
   createHmac,

@@ -1,5 +1,5 @@
 /*
- * A store whose work is done in s3-thread.ts (docs/decisions/backups.md).
+ * A store whose work is done in s3-thread.ts (docs/decisions/operations.md#backups).
  *
  * Loading the AWS SDK blocks a thread for several hundred milliseconds on a busy machine. On the
  * leader's own thread, that could cause an election. So the SDK runs in a thread that all stores of

@@ -1,6 +1,23 @@
 /**
  * Builds what is published from the compiled files: dist/lib, which applications import and the
  * command in dist/bin shares, and dist/types (docs/decisions/code.md#bundles).
+ *
+ * The bundles get built-in modules from `process.getBuiltinModule`, which works in applications'
+ * bundles of both formats. A worker's threads and Perl programs are strings, which such a bundle
+ * takes along. The manager is files, so `quorate-cluster/agent` cannot be bundled.
+ *
+ * The folder pack-guard keeps a clone that has not been built from being packed. With
+ * `--ignore-scripts`, a package manager would otherwise install a package without code from a git
+ * URL, and report success. None of our code runs in that case, but the package manager reads the
+ * `.npmignore` of each folder, and two of those cannot be read:
+ *
+ * - The first is a link to a file that only the build writes. The error shows the link's path, and
+ *   the name of the link's folder tells the user what to do.
+ * - The second, in `without-links`, is a folder. It is needed because npm leaves out all links when
+ *   it downloads a repository from a host such as GitHub.
+ *
+ * `allowPacking` hides the whole folder. The guard stops npm, Yarn 1 and pnpm 10. pnpm 12 skips a
+ * `.npmignore` that it cannot read.
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
@@ -278,7 +295,7 @@ function writeLicensesAndSbom(): void {
   writeFileSync(SBOM_FILE, `${JSON.stringify(toSbom(shipped), null, 2)}\n`);
 }
 
-/** Until this file exists, no package manager can pack the clone (pack-guard/README.md). */
+/** Until this file exists, no package manager can pack the clone. */
 function allowPacking(): void {
   writeFileSync('src/build/pack-guard/.npmignore', '*\n');
 }

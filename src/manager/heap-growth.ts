@@ -1,5 +1,5 @@
 /**
- * Limits how far V8 grows the heap of a manager (docs/decisions/state.md#memory). This file never
+ * Limits how far V8 grows the heap of a manager (docs/decisions/cluster.md#memory). This file never
  * starts a garbage collection itself.
  *
  * Suppose that a manager has 30 MiB of live objects. On a large machine, V8 lets the old generation

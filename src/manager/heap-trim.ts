@@ -1,6 +1,6 @@
 /**
  * Keeps the heap of a manager that has no peers close to the size of its live objects
- * (docs/decisions/state.md#memory).
+ * (docs/decisions/cluster.md#memory).
  */
 import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8';
 import vm from 'node:vm';

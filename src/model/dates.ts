@@ -1,5 +1,5 @@
 /*
- * Converts between the cluster's time and dates (docs/decisions/time.md).
+ * Converts between the cluster's time and dates (docs/decisions/cluster.md#time).
  *
  * All times in the state are the cluster's time, which never decreases. A date is the cluster's
  * time plus `aheadMs`. Suppose that the managers' clocks are set back by an hour. The cluster's

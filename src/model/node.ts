@@ -111,7 +111,7 @@ export type NodeSpec = typeof NODE_SPEC;
 
 /**
  * How often a node has recently failed one kind of work, compared with its peers, which are the
- * other nodes that run the same work (docs/decisions/attempts.md).
+ * other nodes that run the same work (docs/decisions/tasks.md#attempts).
  */
 export interface FailureRate {
   /** The kind of work, such as `handler resize`. */

@@ -1,5 +1,5 @@
 /*
- * The secrets of applications (docs/decisions/secrets.md).
+ * The secrets of applications (docs/decisions/services.md#secrets).
  *
  * Suppose that the file of the application `shop` declares the secret DB_PASSWORD. `apply` then
  * stores each use of that name as the id `shop:DB_PASSWORD`. The id goes into the option `secrets`,

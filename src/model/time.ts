@@ -3,7 +3,7 @@ declare const clock: unique symbol;
 /**
  * A point in time on one clock, in milliseconds. A time of one clock cannot be assigned to another,
  * while a plain number can, so that `time + duration` needs no cast. TypeScript does not check the
- * operands of `-` and `<`; test/lint/clocks.slow.test.ts does (docs/decisions/time.md).
+ * operands of `-` and `<`; test/lint/clocks.slow.test.ts does (docs/decisions/cluster.md#time).
  */
 type Time<Clock extends string> = number & { readonly [clock]?: Clock };
 

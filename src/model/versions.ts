@@ -14,7 +14,7 @@ import type { ClusterTime } from './time.js';
  * The cluster version limits what may be written to the log and the records. It is part of the
  * replicated state, so all managers switch at the same entry. It never decreases. A build reads all
  * versions that it knows, and writes only what the current version allows
- * (commands/cluster-version.ts, docs/decisions/membership.md).
+ * (commands/cluster-version.ts, docs/decisions/cluster.md#membership).
  */
 export interface Versions {
   /** The release that has introduced each version, from OLDEST_DATA_VERSION to the newest known. */

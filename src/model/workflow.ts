@@ -1,7 +1,7 @@
 /*
  * A workflow is stored as a task that never goes to a node, and finishes with the last of its
  * *members*. An array is a workflow whose members, its *elements*, share a template
- * (docs/decisions/workflows.md).
+ * (docs/decisions/tasks.md#workflows).
  *
  * A task's *links* hold its dependencies and its membership. The *link state* is the part of them
  * that changes after the submit. A dependency has a *condition*, `on`, such as `succeeded`.

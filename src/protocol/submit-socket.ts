@@ -1,6 +1,6 @@
 /*
  * A client that keeps submitting sends its small calls of `submitTasks` over a *submit socket*
- * (docs/decisions/speed.md#submits-over-a-websocket). That is a WebSocket for the messages of
+ * (docs/decisions/code.md#submits-over-a-websocket). That is a WebSocket for the messages of
  * local-messages.ts, as JSON. Like an HTTP connection, the socket carries one call at a time, and a
  * caller gives up a call by closing the connection.
  */

@@ -8,8 +8,8 @@ import type { AssignmentUpdate } from './schemas/workers.js';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open
- * (docs/decisions/failover.md). Each message is a JSON object, except for the frames of log-frames.ts. Calls have the same
- * inputs and responses as in the HTTP API.
+ * (docs/decisions/cluster.md#failover). Each message is a JSON object, except for the frames of
+ * log-frames.ts. Calls have the same inputs and responses as in the HTTP API.
  */
 export const WORKER_CONNECT_PATH = '/v1/workers/connect';
 /** The routes that can be called over a connection. */

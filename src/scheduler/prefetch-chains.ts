@@ -19,7 +19,7 @@
  *   new kinds of links appear on two prefetching nodes in a row, the second link counts on all
  *   nodes.
  *
- * Reasons: docs/decisions/scheduling.md#prefetching.
+ * Reasons: docs/decisions/tasks.md#prefetching.
  */
 import type { NodeEntry, Requirements, TaskEntry } from '../cluster/state/entries.js';
 import { canEverFit } from '../cluster/state/nodes/placement.js';

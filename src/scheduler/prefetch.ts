@@ -33,7 +33,7 @@
  * reported run time there is at most TARGET_WAIT_MS.
  *
  * Rules: docs/reference/placement-rules.md#prefetching. Reasons:
- * docs/decisions/scheduling.md#prefetching.
+ * docs/decisions/tasks.md#prefetching.
  */
 
 import { isUnprovenFor } from '../cluster/queries/services/probation.js';

@@ -1,10 +1,13 @@
 /*
- * Looks up the host names of managers (docs/decisions/membership.md#host-names).
+ * Looks up the host names of managers.
  *
  * Suppose that one manager is dead, and that each lookup of its name takes 5 s to fail. A lookup
  * cannot be cancelled, and by default Node.js runs only two lookups at a time. If every attempt to
  * connect started a lookup of its own, the names of the living managers would wait in an ever longer
  * queue. So each name has at most one running lookup, which all attempts share.
+ *
+ * An answer is reused for as long as its lookup took, so that a lookup which is slower than every
+ * timeout still serves the next attempt.
  */
 
 import type { LookupAddress, LookupOptions } from 'node:dns';

@@ -1,7 +1,7 @@
 /**
- * Turns inputs and results into payloads, and back (docs/decisions/state.md). Normally only the
- * sender and the reader of a value do this. The API also does it for callers that use plain JSON,
- * for searches and for error groups. `apply` never does.
+ * Turns inputs and results into payloads, and back (docs/decisions/cluster.md#state). Normally only
+ * the sender and the reader of a value do this. The API also does it for callers that use plain
+ * JSON, for searches and for error groups. `apply` never does.
  *
  * A payload has one of two forms. A short JSON text is *inline*, and stays a string. Longer JSON
  * and bytes become an EncodedPayload, which has the base64 of the (perhaps compressed) data, its

@@ -9,7 +9,7 @@
  * A worker must adopt its containers even while the managers are down. So it asks a manager for the
  * cluster's id only if neither its token nor its addresses settle the question.
  *
- * Reasons: docs/decisions/worker.md#one-identity-for-each-cluster.
+ * Reasons: docs/decisions/tasks.md#one-identity-for-each-cluster.
  */
 
 import { existsSync, readdirSync } from 'node:fs';

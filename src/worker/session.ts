@@ -25,7 +25,7 @@
  * - Within a session, an update that is older than the last one is ignored. An update with an older
  *   term shows that its sender has been deposed, and the worker leaves that manager.
  *
- * Reasons: docs/decisions/failover.md#sessions-outlive-their-leader.
+ * Reasons: docs/decisions/cluster.md#sessions-outlive-their-leader.
  */
 
 import type { Resources } from '../model/task.js';

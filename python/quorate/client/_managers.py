@@ -497,7 +497,7 @@ def _is_from_manager(status: int, body: Any) -> bool:
 
 
 def _explain_proxy(status: int) -> Exception:
-    """The error for a response that no manager sent: docs/decisions/proxies.md#errors-of-a-proxy."""
+    """The error for a response that no manager sent (docs/decisions/operations.md#proxies)."""
     detail = f"a proxy or another server responded with status {status}"
     is_temporary = status in (408, 429) or (status >= 500 and status != 501)
     if is_temporary:

@@ -2,7 +2,7 @@ import { getSocketPath } from '../transport/unix-socket.js';
 
 /**
  * Managers tell a client the addresses of other managers. This policy decides which of those
- * learned addresses may be sent a credential (docs/decisions/proxies.md).
+ * learned addresses may be sent a credential (docs/decisions/operations.md#proxies).
  */
 export interface AddressPolicy {
   /** Whether only the given addresses are used. */

@@ -3,7 +3,7 @@
  * *wait set* with all the tasks that the client waits for, and one poll returns whichever are
  * ready.
  *
- * This is the client's side of that set (docs/decisions/sdk.md#shared-waits). At most two requests
+ * This is the client's side of that set (docs/decisions/code.md#shared-waits). At most two requests
  * are open: the *poll*, which returns results, and an *update*, which brings the waits that have
  * begun or were given up since the poll left. Each wait is sent once, unless the leader loses the
  * set. Behind a load balancer, overlapping-polls.ts sends copies of a request that may have reached

@@ -1,5 +1,5 @@
 /*
- * Corrects how cluster times map to dates (docs/decisions/time.md#two-clocks). Suppose that the
+ * Corrects how cluster times map to dates (docs/decisions/cluster.md#two-clocks). Suppose that the
  * cluster's date was an hour wrong, and a task should run at noon. The task stores that date as a
  * cluster time, which must now move by an hour. There can be too many tasks for one batch, so a
  * *sweep* remembers the range of tasks, by `queuedSeq`, that have yet to be corrected.

@@ -3,6 +3,11 @@
  * run side by side during an upgrade. When all managers know a newer version, the leader first
  * plans that version, and sets it after a delay in which the upgrade can still be taken back. An
  * option that needs a newer version is *gated*. See docs/operations/upgrade.md.
+ *
+ * The plan is part of the state, so a new leader continues it. It is cancelled if a manager returns
+ * with the previous release. At the planned time all managers must be connected, because a
+ * disconnected one could return with any build. Afterwards, older builds are rejected in the
+ * handshake with `versionTooOld`.
  */
 
 import type { Command, CommandOf, Outcome } from '../../model/command.js';

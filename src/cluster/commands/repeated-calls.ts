@@ -5,7 +5,7 @@
  * B's request looks exactly like a request that A has repeated after a lost response. So a caller
  * that may give up sends a random `callerId`, which the task remembers. Any later submit with
  * another `callerId`, or with none, *joins* the task. A cancel with `unlessJoined` leaves such a
- * task alone. Reasons: docs/decisions/sdk.md#a-caller-who-gives-up.
+ * task alone. Reasons: docs/decisions/code.md#a-caller-who-gives-up.
  */
 
 import type { Outcome } from '../../model/command.js';

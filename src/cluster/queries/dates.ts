@@ -1,6 +1,6 @@
 /*
  * The state stores cluster times, which never run backwards. The API shows dates instead, so this
- * file converts the times in its views (docs/decisions/time.md#two-clocks).
+ * file converts the times in its views (docs/decisions/cluster.md#two-clocks).
  */
 
 import { type ClockSegment, toOptionDate, toWallTime } from '../../model/dates.js';

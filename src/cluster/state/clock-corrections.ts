@@ -15,7 +15,7 @@ type Correction = { [Name in TimeOption]?: ClusterTime } & { readonly correctedM
 /**
  * A task stores its dates as cluster times, so a correction of the clock must shift them: a task
  * for 09:00 should still run at 09:00. Returns the changed options for all corrections that the
- * task has missed, or null if it needs none (docs/decisions/time.md).
+ * task has missed, or null if it needs none (docs/decisions/cluster.md#time).
  */
 export function getCorrection(
   { clockSegments, nowMs }: ClusterState,

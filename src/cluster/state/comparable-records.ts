@@ -2,8 +2,9 @@
  * Managers compare digests of their states, but their records can differ even if the states are
  * equal. For example, they divide the finished tasks into different packs, and a newer build may
  * spell out a default that an older build does not know. So the digest is computed from the
- * *logical content* of the records, which leaves out such differences (docs/decisions/state.md).
- * Every key and every field counts, unless the row of its kind in entities.ts says otherwise.
+ * *logical content* of the records, which leaves out such differences
+ * (docs/decisions/cluster.md#state). Every key and every field counts, unless the row of its kind
+ * in entities.ts says otherwise.
  */
 
 import type { DeploymentHistory } from '../../model/deployment.js';

@@ -1,7 +1,7 @@
 /*
  * The state of the cluster, as each manager holds it in memory. `applyBatch` (commands/apply.ts)
  * changes the state with each log entry, and all managers reach the same content. This file only
- * lists the parts of the state. README.md says which file implements each part.
+ * lists the parts of the state.
  *
  * A *batch* is the commands of one log entry. The *texts* of a task are its short input, labels and
  * headers, and a *payload* is a large input or result that has a record of its own.

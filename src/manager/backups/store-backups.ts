@@ -1,5 +1,6 @@
 /*
- * The backups that the leader uploads to the cluster's store (docs/decisions/backups.md).
+ * The backups that the leader uploads to the cluster's store
+ * (docs/decisions/operations.md#backups).
  *
  * A backup has four steps. The leader streams an encrypted snapshot to the store, writes the
  * manifest, records the backup in the log, and deletes what has expired. If the leader dies before

@@ -8,7 +8,7 @@
  * 3. Otherwise the manager with the lowest name is the *seed*. The seed creates the cluster once
  *    all the others have recorded that they will never do so.
  *
- * Reasons: docs/decisions/membership.md.
+ * Reasons: docs/decisions/cluster.md#membership.
  */
 
 /** Another manager's response to `getManager`. */

@@ -1,7 +1,7 @@
 /**
  * Protects a running cluster from an operator's mistakes. `init` must not create a second cluster
  * beside it, `recover` must not replace it while it works, and a copy that was restored from a
- * backup must not take over its addresses (docs/decisions/membership.md).
+ * backup must not take over its addresses (docs/decisions/cluster.md#membership).
  */
 import { readdir } from 'node:fs/promises';
 import { createServer } from 'node:net';

@@ -70,7 +70,7 @@ interface Merged {
   readonly findings: string[];
 }
 
-/** Builds the newest valid state that the remains allow: docs/decisions/disks.md#salvage. */
+/** Builds the newest valid state that the remains allow: docs/decisions/cluster.md#salvage. */
 export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const merged = await mergeBatches(remains);
   const { records, appliedIndex, findings } = merged;

@@ -16,7 +16,10 @@
  * The command `beginTimeline` adds TIMELINE_GAP. The time goes into the stored record to which that
  * command is applied.
  *
- * Reasons: docs/decisions/membership.md#epochs-in-a-new-timeline.
+ * The timeline's own number is the time in seconds, so a later restore is newer wherever it is
+ * made.
+ *
+ * Reasons: docs/decisions/cluster.md#epochs-in-a-new-timeline.
  */
 
 import { encodeMeta, type Meta } from '../../cluster/codec/records.js';

@@ -17,7 +17,7 @@
  *
  * The time never runs backwards. If no majority agrees on a date, the date advances with the time.
  *
- * Reasons: docs/decisions/time.md#two-clocks.
+ * Reasons: docs/decisions/cluster.md#two-clocks.
  */
 
 import type { Command } from '../../model/command.js';

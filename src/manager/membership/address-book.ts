@@ -1,3 +1,13 @@
+/*
+ * In the address book, server ids are assigned in order, so an earlier id that is not in the book
+ * was removed. Managers use this instead of the core's `removedAt`, because the book also shows
+ * which server has the name now.
+ *
+ * An operator's promotion is recorded in the address book. If the promotion existed only as a
+ * waiting change in Raft, a learner that died would either block `ok-to-stop` or lose its
+ * promotion.
+ */
+
 import type { Configuration } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import type { Timeline } from '../../protocol/cluster-timeline.js';
@@ -5,7 +15,7 @@ import type { Timeline } from '../../protocol/cluster-timeline.js';
 /**
  * The address book of the managers. It is part of the Raft configuration, so it changes through the
  * log, and every manager and every snapshot has it
- * (docs/decisions/membership.md).
+ * (docs/decisions/cluster.md#membership).
  */
 export interface AddressBook {
   readonly timeline: Timeline;

@@ -26,7 +26,7 @@
  * - A flood in one queue takes neither the turns nor the rejections of another queue.
  *
  * Source: CoDel (RFC 8289), for judging a queue by its delay. We do not use CoDel's control law.
- * Reasons: docs/decisions/failover.md#shedding.
+ * Reasons: docs/decisions/cluster.md#overload.
  */
 
 import Denque from 'denque';

@@ -28,7 +28,7 @@
  * so after a new connection the slice is *skipped*: it gets no time, and the next connection is
  * accepted sooner. accept-limit.ts limits how long that can go on.
  *
- * Reasons: docs/decisions/failover.md#overload.
+ * Reasons: docs/decisions/cluster.md#overload.
  */
 
 import type { MonotonicTime } from '../../model/time.js';

@@ -13,7 +13,7 @@
  *    histories of a manager disagree, both disks are rejected permanently.
  *
  * A copy goes undetected if it has every boot that the peer knows of, as with a snapshot that was
- * taken during the latest run. See docs/decisions/disks.md#which-rollbacks-nobody-can-detect.
+ * taken during the latest run. See docs/decisions/cluster.md#which-rollbacks-nobody-can-detect.
  */
 
 import type { ServerId } from '../../../raft/ids.js';

@@ -15,8 +15,8 @@ export interface IncomingChunks extends AsyncIterable<Uint8Array> {
 }
 
 /**
- * What the next leader needs, sent outside the log (docs/decisions/failover.md). Each message has
- * the whole state, so losing one is harmless.
+ * What the next leader needs, sent outside the log (docs/decisions/cluster.md#failover). Each
+ * message has the whole state, so losing one is harmless.
  */
 export interface HandoffState {
   /** The leader's term. */

@@ -30,8 +30,7 @@
  * - A proposal resolves only after its entry has been committed and applied on this manager.
  * - Time, random numbers, disk and network come in through ports, so the simulation runs this code.
  *
- * The parts of the loop are listed in src/manager/replica/README.md. The core's side of the
- * contract is in raft/README.md.
+ * wiring.ts creates the parts of the loop. The core's side of the contract is in raft/README.md.
  */
 
 import type { Effects } from '../../../raft/effects.js';

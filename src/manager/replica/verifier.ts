@@ -24,7 +24,7 @@
  * exists only in memory. If a leader has copied a wrong state to a majority in snapshots, it is the
  * manager with the right state that leaves service. That manager's database is kept.
  *
- * Source: CockroachDB's consistency checker. Reasons: docs/decisions/state.md#the-state-digest.
+ * Source: CockroachDB's consistency checker. Reasons: docs/decisions/cluster.md#the-state-digest.
  */
 
 import type { LogIndex, ServerId } from '../../../raft/ids.js';

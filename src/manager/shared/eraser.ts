@@ -9,7 +9,11 @@
  * 3. Compact the log up to that position, because the log has the inputs and results too.
  * 4. Rewrite the database (storage/erase.ts).
  *
- * The reasons are in docs/decisions/disks.md#erasing-deleted-tasks.
+ * Workers ask the leader which of their logs belong to deleted tasks. The state lists the last 256
+ * deleted tasks with a `logRetention`. Any other log counts as deleted if its task is gone, and so
+ * does every log once that list is full.
+ *
+ * The reasons are in docs/decisions/cluster.md#erasing-deleted-tasks.
  */
 
 import type { SnapshotMeta } from '../../../raft/entry.js';

@@ -1,6 +1,6 @@
 /*
- * Backups in an S3-compatible store (docs/decisions/backups.md). The code that talks to the store
- * is in src/backups.
+ * Backups in an S3-compatible store (docs/decisions/operations.md#backups). The code that talks to
+ * the store is in src/backups.
  */
 import type { ClusterTime, WallTime } from '../time.js';
 

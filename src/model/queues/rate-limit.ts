@@ -16,7 +16,7 @@
  *
  * The window enforces a quota, so the pacing of a quota only spreads its starts over a minute.
  *
- * A bucket that is null has seen no start. Reasons: docs/decisions/scheduling.md#queues-and-groups.
+ * A bucket that is null has seen no start. Reasons: docs/decisions/tasks.md#queues-and-groups.
  */
 
 import type { RateBucket, RateLimit, StartLimits, TokenBucket } from '../queue.js';

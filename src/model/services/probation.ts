@@ -56,7 +56,7 @@
  *
  * This file has the record and all rules about evidence. cluster/commands/services/probation.ts
  * feeds the record, and cluster/queries/services/probation.ts derives from the record where a task
- * may run. Reasons: docs/decisions/probation.md.
+ * may run. Reasons: docs/decisions/services.md#probation.
  */
 
 import type { Epoch, TaskId } from '../ids.js';

@@ -1,5 +1,5 @@
 /*
- * The history of a task, from which its handler continues (docs/decisions/steps.md).
+ * The history of a task, from which its handler continues (docs/decisions/tasks.md#steps).
  *
  * Suppose that a handler charges a card in one step, and then sleeps for a day. The step's result
  * and the sleep are appended to the history as *entries*. The next day, the handler is *replayed*:

@@ -1,6 +1,6 @@
 /*
  * How managers store the history of a handler's steps (history.ts). A history can be large, so it
- * is stored in several parts (docs/internals/history.md):
+ * is stored in several parts (docs/internals/state.md#the-history-of-a-task):
  *
  * - A small *header* is part of the task.
  * - Each entry has a record on disk, which is found by its index.

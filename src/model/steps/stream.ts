@@ -16,7 +16,13 @@
  * a step, so a rewind sends them back to the beginning of the stream.
  *
  * Consecutive chunks of one step form a *segment*, and consecutive segments are stored together in
- * a *part*, which is a row of the task's history. See docs/decisions/streams.md for the reasons.
+ * a *part*, which is a row of the task's history. See docs/decisions/tasks.md#streams for the
+ * reasons.
+ *
+ * A retry that continues from a checkpoint needs the earlier chunks, and a retry that emits them
+ * again must withdraw them. Both programs make the same calls, so `keepChunks` is required of a try
+ * that emits on both sides of a checkpoint. The write that stores the checkpoint also marks the
+ * chunks as kept, so no crash can separate the two.
  */
 
 /** The limit for one chunk, as JSON. */

@@ -1,4 +1,10 @@
-/* The rule for the copy of a task, which `rerun` and the dashboard's "Edit and run again" submit. */
+/*
+ * The rule for the copy of a task, which `rerun` and the dashboard's "Edit and run again" submit.
+ *
+ * The copy keeps its unique key with `onConflict: 'reject'`. Otherwise it could run beside a newer
+ * task with the same key, although users rely on a key to prevent that. A key with a `ttl` is left
+ * out, because the finished task still holds that key.
+ */
 
 import { lacking, type Rows } from '../options/option.js';
 import { ROWS_BY_RUN_TYPE } from '../options/run.js';

@@ -10,7 +10,7 @@
  *
  * Only jobs count towards queues, the numbers of tasks and the failure rates of nodes, and a filter
  * selects only jobs unless it names a kind. The `queue` of the other kinds only decides which
- * tokens may see, change and run them (docs/decisions/workflows.md).
+ * tokens may see, change and run them (docs/decisions/tasks.md#workflows).
  */
 export const TASK_KINDS = ['job', 'workflow', 'instance', 'rollout', 'backup'] as const;
 export type TaskKind = (typeof TASK_KINDS)[number];

@@ -1,5 +1,5 @@
 /**
- * The lease of an exclusive attempt (docs/decisions/attempts.md). The worker starts counting
+ * The lease of an exclusive attempt (docs/decisions/tasks.md#attempts). The worker starts counting
  * `leaseDuration` before it asks for a renewal. The leader starts counting only after it has
  * revoked the lease, so the lease ends on the worker first.
  */

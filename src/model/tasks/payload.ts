@@ -1,4 +1,7 @@
-/** Inputs and results travel serialized, and are opaque to `apply` (docs/decisions/state.md). */
+/**
+ * Inputs and results travel serialized, and are opaque to `apply`
+ * (docs/decisions/cluster.md#state).
+ */
 
 /** A JSON text that is longer than this is compressed, and stored in a separate record. */
 export const MAX_INLINE_CHARS = 2048;

@@ -1,7 +1,7 @@
 /*
  * A *prefetched* task is sent to a worker whose slots are all busy, so that the task can start as
  * soon as a slot is free. This file has what managers and workers share. scheduler/prefetch.ts
- * explains the whole mechanism, and docs/decisions/scheduling.md#prefetching has the reasons.
+ * explains the whole mechanism, and docs/decisions/tasks.md#prefetching has the reasons.
  */
 
 /** The feature that a worker declares if it accepts prefetched tasks. */

@@ -1,5 +1,6 @@
 /*
- * JSON in which the numbers of inputs and results keep their value (docs/decisions/sdk.md).
+ * JSON in which the numbers of inputs and results keep their value
+ * (docs/decisions/code.md#the-sdk).
  *
  * Suppose that an input contains the 64-bit id 9007199254740993. JSON.parse would round that id to
  * 9007199254740992. Such numbers are rare, so the native functions always run first, and a second

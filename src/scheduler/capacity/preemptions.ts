@@ -20,8 +20,6 @@
  * new leader rebuilds the reservations from the victims that have not ended yet. If all of them
  * have ended, the waiting task competes for their room by its priority.
  *
- * Reasons: docs/decisions/scheduling.md#preemption.
- *
  * A *class* is the tasks of one queue with the same requirements. A task's *rank* is its priority,
  * except that the instances of services outrank all jobs. A reservation is *firm* if no other task
  * may use its room.

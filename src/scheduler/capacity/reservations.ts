@@ -25,7 +25,7 @@
  * replicated, and a new leader makes its own choices.
  *
  * Source: EASY backfilling (Lifka, 1995).
- * Reasons: docs/decisions/scheduling.md#packing-and-reservations.
+ * Reasons: docs/decisions/tasks.md#packing-and-reservations.
  */
 
 import { excludesNode } from '../../cluster/queries/nodes/avoidance.js';

@@ -1,6 +1,6 @@
 /*
  * Lists all the room on a node that is set aside, so that the scheduler and `quorate explain` agree
- * on why a task cannot use it (docs/decisions/scheduling.md#held-room). The task for which room is
+ * on why a task cannot use it (docs/decisions/tasks.md#held-room). The task for which room is
  * reserved is its *holder*. These are the reasons:
  *
  * - places: The room is kept for replicas of services, even while they have no instance.

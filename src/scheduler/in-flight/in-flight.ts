@@ -22,8 +22,6 @@
  * - A wrong prediction does no harm. `assign` checks each pair of task and node again and skips a
  *   bad pair, whose task keeps waiting. A worker learns of an assignment only after the assignment
  *   is committed.
- *
- * Reasons: docs/decisions/scheduling.md#placing-ahead.
  */
 
 import type {

@@ -11,6 +11,9 @@
  *
  * A task is placed only when its volumes exist, so no data is lost if a creation fails.
  * Reasons: docs/decisions/services.md#places.
+ *
+ * A node is suitable only once its worker has declared the new volume. So a volume that was never
+ * declared has no data, and may be tried elsewhere, while a declared volume is never created again.
  */
 
 import { needsOnlyRoom } from '../../cluster/queries/tasks/preemption.js';

@@ -20,7 +20,7 @@
  * to wake it leaves a task waiting beside a free node. So a bucket's `wakeKeys` must cover every
  * node that the bucket could use.
  *
- * Reasons: docs/decisions/scheduling.md#the-incremental-scheduler.
+ * Reasons: docs/decisions/tasks.md#the-incremental-scheduler.
  */
 
 import type { SchedulingClass, TurnRank } from '../../cluster/state/entries.js';

@@ -14,6 +14,11 @@
  * - The old version keeps crashing. The update is probably its repair, and gets all replicas at once.
  * - The new version has no instance on a node, and no room for one. It could then never prove itself.
  *
+ * The planner counts the missing old instances, and does not look for those that have ended. A
+ * cancelled instance leaves no record, so its successor would depend on whether the leader had
+ * looked in time. Counting alone would start old code when a user scales to zero, applies a new
+ * version and scales up again. The rollout therefore stores `startsFromZero`.
+ *
  * Reasons: docs/decisions/services.md#old-successors.
  */
 

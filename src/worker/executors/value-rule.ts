@@ -1,7 +1,7 @@
 /*
- * A value arrives as it was sent, or its call fails (docs/decisions/sdk.md). A task that began
- * its steps or checkpoints under 0.13.0 keeps the conversions of that release to its end, because its
- * replay must see what its first run saw.
+ * A value arrives as it was sent, or its call fails (docs/decisions/code.md#the-sdk). A task that
+ * began its steps or checkpoints under 0.13.0 keeps the conversions of that release to its end,
+ * because its replay must see what its first run saw.
  */
 import { hasTaskRule } from '../../model/steps/task-rules.js';
 import { toPrintedNumber } from '../../model/util/json-numbers.js';

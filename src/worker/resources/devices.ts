@@ -8,7 +8,8 @@ type DeviceState = 'free' | 'taken' | 'stuck';
 
 /**
  * The devices of this node. The cluster counts them, and the worker chooses the ids, because only
- * the worker knows when the last process of an attempt is gone (docs/decisions/worker.md).
+ * the worker knows when the last process of an attempt is gone
+ * (docs/decisions/tasks.md#the-worker).
  */
 export class Devices {
   readonly #states = new Map<string, Map<string, DeviceState>>();

@@ -16,7 +16,7 @@
  * what it has printed, and an exiting process waits for that confirmation. This also keeps the
  * stack trace of a crash behind the lines that led to the crash.
  *
- * Reasons: docs/decisions/worker.md.
+ * Reasons: docs/decisions/tasks.md#the-worker.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { fstatSync, readSync, writeSync } from 'node:fs';

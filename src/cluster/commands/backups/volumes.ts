@@ -34,7 +34,7 @@
  * task is never the `taskId` of a record. So a test cannot enter a later phase, and backups
  * continue.
  *
- * Reasons: docs/decisions/volume-backups.md.
+ * Reasons: docs/decisions/operations.md#backups-of-volumes.
  */
 
 import {

@@ -33,7 +33,7 @@
  * evidence from the peers.
  *
  * Source: Envoy's outlier detection by success rate.
- * Reasons and measurements: docs/decisions/attempts.md#broken-nodes.
+ * Reasons and price: docs/decisions/tasks.md#broken-nodes.
  */
 
 import type { FailureRate } from '../../../model/node.js';

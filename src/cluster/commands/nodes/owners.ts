@@ -8,7 +8,7 @@
  * worker that claims to hold them gets their secrets. So the name of an existing node goes only to
  * a token that could have been given the same work.
  *
- * Reasons: docs/decisions/security.md.
+ * Reasons: docs/decisions/operations.md#security.
  */
 
 import {

@@ -7,6 +7,42 @@
  * itself may only end after several backoffs.
  *
  * Only workers that have named their instance take part.
+ *
+ * Each of these details prevents a wrong verdict, a failed job or idle workers.
+ *
+ * - A hash of the task's id chooses the version. Strict turns would refuse a good release that
+ *   rejects every third input.
+ * - A strike uses up a success of the old version. Otherwise one early success would turn a later
+ *   outage into six strikes.
+ * - Only first attempts of the old version allow strikes. Code that always needs three tries would
+ *   look broken, because the old version gets every third try.
+ * - Woken tasks are counted apart. A handler that throws after a sleep reaches that sleep every
+ *   time, and would pass.
+ * - Steps move. A step is retried inside its worker, so its last try would fail on the broken
+ *   version, and the handler would undo the order. The run after a move uses all remaining tries,
+ *   or the versions would pass the step back and forth.
+ * - Nothing counts once the old workers have gone. Otherwise a late result would reopen a wait, and
+ *   start a broken old version again.
+ * - The new version's own workflows cannot give the first success. Incompatible code can continue
+ *   the histories that it has written. After an ordinary failure, those successes do count, or more
+ *   good releases would be refused.
+ * - A mismatch needs the old version's confirmation. Workflows of an abandoned release mismatch on
+ *   both versions. This does not replace the rule about the first success, which keeps the old
+ *   workers until an old workflow wakes.
+ * - After a pass, workflows from before the rollout prefer the new version. Otherwise idle old
+ *   workers hide the mismatch. If all woken tasks preferred the new version, up to ten times as
+ *   many workflows would fail after a rollback.
+ * - The limit of one task ends with the wait. The rollout then stops old instances, so the new
+ *   workers must take over their load.
+ * - A task never waits for the new version. The first new worker may be one of fifty, and full of
+ *   long jobs.
+ * - After a pass, a task that fails on the old version still prefers the new version. A repair
+ *   passes within a second, but the broken workers take much longer to be replaced.
+ * - Failures on probation spare the nodes' breaker. The breaker would send the tasks elsewhere, and
+ *   the rollout would then see nothing wrong. For the same reason, the breaker does not choose
+ *   between the versions. Otherwise a broken release would get every task after a short outage. The
+ *   breaker ignores successes on probation too. Otherwise the new workers look flawless, so outages
+ *   get an old worker marked as degraded, and its tasks get additional attempts.
  */
 
 import { queueOf } from '../../../model/queue.js';

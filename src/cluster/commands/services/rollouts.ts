@@ -32,7 +32,7 @@
  * - A rollback does not fail. After its deadline, one available replica is enough to end it, once
  *   no other version runs.
  *
- * Reasons: docs/decisions/services.md#five-rules.
+ * Reasons: docs/decisions/services.md#instances-are-tasks.
  */
 
 import type { NodeId, TaskId } from '../../../model/ids.js';

@@ -5,7 +5,11 @@
  * value in both cases, and marks the step with `wasAborted`.
  *
  * The mark matters only when a retry withdraws the cancel. The user must then choose whether such
- * steps run again, or keep their values. Reasons: docs/decisions/steps.md#aborted-steps.
+ * steps run again, or keep their values. Reasons: docs/decisions/tasks.md#aborted-steps.
+ *
+ * The header of a parent lists the last ten descendants that have stored such a step, so that a
+ * retry can check them without reading all children. The header also keeps the choice until the
+ * children are retried.
  */
 
 import type { TaskId } from '../../../model/ids.js';

@@ -1,7 +1,8 @@
 /*
  * Suppose that a handler sleeps for a day. Its worker will *suspend* the task, which ends the
  * attempt and frees the slot. When the sleep ends, an entry is appended to the task's history. That
- * makes the task due, and a new attempt continues the handler. See docs/internals/history.md.
+ * makes the task due, and a new attempt continues the handler. See
+ * docs/internals/state.md#the-history-of-a-task.
  */
 
 import type { ReportItem } from '../../../model/command.js';

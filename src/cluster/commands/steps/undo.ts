@@ -14,7 +14,12 @@
  * When an irreversible step succeeds, the steps so far can no longer be undone. The field is then
  * removed, until a later step declares an `undo`.
  *
- * Rules: docs/guides/sagas.md. Reasons: docs/decisions/steps.md.
+ * While undos are open, an irreversible step needs an `undo` of its own, because it may fail after
+ * its effect. If every such failure left the undoing outstanding, a declined card would keep a seat
+ * held and page somebody. The empty step after protected children is exempt. We cannot see that a
+ * function is empty, so if an exempt step does fail, its undoing stays outstanding.
+ *
+ * Rules: docs/guides/sagas.md. Reasons: docs/decisions/tasks.md#steps.
  */
 
 import { UNDO_FAILED } from '../../../model/steps/undo.js';

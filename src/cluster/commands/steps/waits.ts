@@ -2,7 +2,8 @@
  * A handler can wait for a time (`sleep`), a signal (`wait`), the next try of a step (`backoff`) or
  * its `children`. The worker begins such a wait with an entry in the task's history. The wait is
  * then *open* until the managers append an `end` entry, whose `ref` is the index of the first
- * entry. That resumes the task if it was suspended. See docs/internals/history.md.
+ * entry. That resumes the task if it was suspended. See
+ * docs/internals/state.md#the-history-of-a-task.
  */
 
 import type { TaskId } from '../../../model/ids.js';

@@ -15,7 +15,7 @@
  *     Otherwise                                      everything      goes on     none
  *
  * The worker gets the verdict. After `superseded` it stops the attempt, and after `stateFull` it
- * sends the write again. See docs/internals/history.md.
+ * sends the write again. See docs/internals/state.md#the-history-of-a-task.
  */
 
 import type { WriteRefusal } from '../../../model/command.js';

@@ -12,7 +12,7 @@
  * until its children have stopped. And if its steps have an `undo`, a task that has not succeeded
  * runs once more to be *undone* (steps/undo.ts).
  *
- * Reasons: docs/decisions/attempts.md.
+ * Reasons: docs/decisions/tasks.md#attempts.
  */
 
 import type { CommandOf, Outcome } from '../../../model/command.js';

@@ -1,7 +1,11 @@
 /*
  * Stops preemptible jobs, the *victims*, so that a more urgent task can have their room. The leader
  * chooses the victims, and this command checks that the choice still holds. The victims run again
- * later. See docs/decisions/scheduling.md#preemption.
+ * later.
+ *
+ * The leader chooses for the least lost work, and not for the fewest victims, because one old job
+ * often holds more work than several young ones. Size is the dominant share of the cluster, so that
+ * jobs with different resources can be compared.
  */
 
 import type { CommandOf, Outcome } from '../../../model/command.js';

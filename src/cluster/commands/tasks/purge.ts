@@ -261,7 +261,8 @@ const MAX_HOLD_MS = 3_600_000;
 type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolean };
 
 /**
- * Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md).
+ * Finds out which finished tasks others still need, for one command
+ * (docs/decisions/tasks.md#workflows).
  */
 export class Needs {
   readonly #context: Reader;

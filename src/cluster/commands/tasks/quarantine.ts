@@ -7,7 +7,7 @@
  *   a later one   it fails as poisonous, if the process has certainly ended while it ran alone
  *
  * An announced shutdown is no evidence. The only state is the task's `quarantinedUntil`.
- * Reasons and price: docs/decisions/attempts.md#quarantine.
+ * Reasons and price: docs/decisions/tasks.md#quarantine.
  */
 
 import { countLosses, mayRunAgain } from '../../../model/tasks/attempts.js';

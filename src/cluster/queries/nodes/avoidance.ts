@@ -8,7 +8,7 @@
  * Workers with the same *variant* probably accept the same tasks, so one worker's rejection counts
  * against them all.
  *
- * Reasons: docs/decisions/attempts.md.
+ * Reasons: docs/decisions/tasks.md#attempts.
  */
 
 import { type FailureRate, variantOf } from '../../../model/node.js';

@@ -8,7 +8,8 @@
  *   that no worker of v1 can run (probation.ts).
  * - The worker stops when the other services have gone back too, or when those services are stuck.
  *
- * Only a version that has completed its rollout is kept. Reasons: docs/decisions/deployments.md.
+ * Only a version that has completed its rollout is kept. Reasons:
+ * docs/decisions/services.md#deployments.
  */
 
 import { type Instance, isGoingBack, type Service } from '../../../model/service.js';

@@ -1,7 +1,7 @@
 /*
- * Reads the history of a task (docs/internals/history.md), and the results of its children. The
- * children of one `runChildren` call are the members of a workflow, whose *owner* is the parent
- * task.
+ * Reads the history of a task (docs/internals/state.md#the-history-of-a-task), and the results of
+ * its children. The children of one `runChildren` call are the members of a workflow, whose *owner*
+ * is the parent task.
  */
 
 import type { TaskId } from '../../../model/ids.js';

@@ -1,7 +1,7 @@
 /**
  * Suppose that a task has one attempt left, and the only free node fails most such tasks. The task
  * should then wait for a better node. This file decides how long that *hold* lasts
- * (docs/decisions/attempts.md#last-attempts).
+ * (docs/decisions/tasks.md#last-attempts).
  *
  * A *rate* records how one node fails one kind of work, compared with its *peers*, the other nodes.
  * A node that fails clearly more often is an *outlier*, and may be *slowed*

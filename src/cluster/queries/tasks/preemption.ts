@@ -1,4 +1,4 @@
-/* Which work may stop which jobs (docs/decisions/scheduling.md#preemption). */
+/* Which work may stop which jobs (commands/tasks/preemption.ts). */
 
 import type { Task, TaskSpec } from '../../../model/task.js';
 import { getStopCause, isAtMostOnce } from '../../../model/tasks/attempts.js';

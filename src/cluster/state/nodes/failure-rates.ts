@@ -71,8 +71,8 @@ export const isFailure = ({ outcome }: Attempt): boolean =>
   outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
 
 /*
- * The arithmetic of outlier detection (docs/decisions/attempts.md). It uses only operations that
- * IEEE 754 defines exactly, so all managers get the same results.
+ * The arithmetic of outlier detection (docs/decisions/tasks.md#attempts). It uses only operations
+ * that IEEE 754 defines exactly, so all managers get the same results.
  */
 
 /** Fewer failures than this say nothing about a node. */

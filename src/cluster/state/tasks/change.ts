@@ -1,6 +1,11 @@
 /*
  * The only code that creates, changes and removes unfinished tasks. It keeps up to date what
  * follows from a task: sizes, counts, shared options, deadlines, its revision and its record.
+ *
+ * To save memory, a task shares what it can: its `options` with all tasks whose options are equal,
+ * `own` with all tasks that set none of those fields, `status` with all tasks that have not changed
+ * since their submit, `submitted` with its command batch, and a handler's `run` with its scheduling
+ * class.
  */
 
 import type { TaskId } from '../../../model/ids.js';

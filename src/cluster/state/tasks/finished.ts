@@ -24,7 +24,7 @@
  * - An id has at most one slot in the index. A `deleted` slot keeps the id taken, but a `retried`
  *   or `empty` slot does not.
  *
- * Formats: docs/internals/state.md. Reasons: docs/decisions/state.md#packs.
+ * Formats: docs/internals/state.md. Reasons: docs/decisions/cluster.md#packs.
  */
 
 import type { TaskId } from '../../../model/ids.js';

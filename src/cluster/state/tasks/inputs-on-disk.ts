@@ -17,7 +17,7 @@
  *   not cache them.
  * - Replicas drop texts at different times, so no outcome may depend on which texts are in memory.
  *
- * Reasons and limits: docs/decisions/state.md#texts-on-disk.
+ * Reasons: docs/decisions/cluster.md#texts-on-disk.
  */
 
 import { EMPTY_MAP } from '../../../model/options/types.js';

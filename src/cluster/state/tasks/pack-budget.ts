@@ -9,7 +9,7 @@
  * PackBudget therefore counts the packs, by their size.
  *
  * The budget counts every text that may have been dropped from memory, whether this replica holds
- * the text or not, so all replicas stop at the same task (docs/decisions/state.md#texts-on-disk).
+ * the text or not, so all replicas stop at the same task (docs/decisions/cluster.md#texts-on-disk).
  */
 import type { Task } from '../../../model/task.js';
 import { packOf } from './pack-number.js';

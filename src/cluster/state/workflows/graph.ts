@@ -31,7 +31,7 @@
  * This file keeps the graph up to date, and graph-node.ts has its types and the decisions above.
  * Only WorkflowRecords and EarlyEnds are stored. A restart derives the rest from the tasks.
  *
- * Rules: docs/guides/workflows.md. Reasons: docs/decisions/workflows.md.
+ * Rules: docs/guides/workflows.md. Reasons: docs/decisions/tasks.md#workflows.
  */
 
 import type { TaskId } from '../../../model/ids.js';

@@ -17,7 +17,7 @@ export const toNodeKey = (secret: string): string => `token-${hashSecret(secret)
 
 /**
  * Returns the worker whose node token is in the header, or null for any other header. Rejects with
- * certificateRevoked if the secret does not own the node (docs/decisions/proxies.md).
+ * certificateRevoked if the secret does not own the node (docs/decisions/operations.md#proxies).
  */
 export function authenticateNode(
   replica: Replica,

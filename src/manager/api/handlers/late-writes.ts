@@ -10,7 +10,7 @@
  *   2. The next leader lacks that memory. So a write names a term, and is refused in other terms.
  *
  * A late try therefore meets either the leader that has seen the repeat, or a later term.
- * docs/decisions/failover.md#requests-that-arrive-late has the reasons and the limits.
+ * docs/decisions/cluster.md#requests-that-arrive-late has the reasons and the limits.
  */
 
 import { QuorateError, WrongTermError } from '../../../protocol/errors.js';

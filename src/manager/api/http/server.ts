@@ -1,4 +1,10 @@
-/** Assembles the HTTP server from the other files of this folder. ../README.md has a tour. */
+/**
+ * Assembles the HTTP server from the other files of this folder.
+ *
+ * The API accepts only the methods in its table, and rejects others with 405 and `Allow`. HEAD
+ * works only for `/healthz`, `/readyz`, `/metrics`, `/v1/openapi.json` and the dashboard's files.
+ * Bodies are uncompressed JSON in UTF-8; a byte order mark is ignored.
+ */
 
 import type { Server, Socket } from 'node:net';
 import type { Server as TlsServer } from 'node:tls';

@@ -19,7 +19,7 @@
  * kill takes at most 2 s. `leaseWaitMs` includes both margins (model/tasks/lease.ts).
  *
  * Source: Gray and Cheriton, "Leases" (SOSP 1989).
- * Reasons: docs/decisions/attempts.md#exclusive-leases.
+ * Reasons: docs/decisions/tasks.md#exclusive-leases.
  */
 
 import type { Command } from '../../../model/command.js';

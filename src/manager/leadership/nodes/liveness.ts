@@ -23,7 +23,7 @@
  *   since the outage gets `outageGraceMs` on top of its lease, however many others have returned.
  *   The time counts from the node's own last heartbeat, so further outages cannot hide a dead node.
  *
- * Leases exist only in the leader's memory. Reasons: docs/decisions/failover.md#leader-handoff.
+ * Leases exist only in the leader's memory. Reasons: docs/decisions/cluster.md#leader-handoff.
  */
 
 import type { NodeId, Session } from '../../../model/ids.js';

@@ -1,7 +1,7 @@
 /*
  * A client can wait for thousands of tasks through one long poll. The leader keeps a list of those
  * tasks, the client's *wait set*, so that each request needs to name only the changes to the list
- * (docs/decisions/sdk.md#shared-waits). A wait in the set changes its state as follows:
+ * (docs/decisions/code.md#shared-waits). A wait in the set changes its state as follows:
  *
  * - A newly added wait is *due*, which means that a poll must look at its task.
  * - If a poll finds nothing to return for a wait, the wait is no longer due.

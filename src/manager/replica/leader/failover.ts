@@ -15,7 +15,7 @@ const ROUNDS = 3;
 /**
  * Starts an election without waiting for the timeout when the leader's port refuses connections.
  * The managers take turns, because the first may have an older log. These are only pre-votes, which
- * fail while a majority still follows the leader (docs/decisions/failover.md).
+ * fail while a majority still follows the leader (docs/decisions/cluster.md#failover).
  */
 export class Failover {
   readonly #clock: Clock;

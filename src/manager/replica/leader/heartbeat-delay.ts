@@ -20,8 +20,8 @@ export const isLongAppend = (message: Message): boolean =>
 
 /**
  * Extends the election timeout while heartbeats arrive late, as TCP does with its retransmission
- * timeout. An election would only add to the load that delays them (docs/decisions/failover.md).
- * The extension is called the *grace period*.
+ * timeout. An election would only add to the load that delays them
+ * (docs/decisions/cluster.md#failover). The extension is called the *grace period*.
  */
 export class HeartbeatDelay {
   readonly #timing: Timing;

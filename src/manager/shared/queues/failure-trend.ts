@@ -6,7 +6,7 @@
  * successes, and the first failure of each task or step.
  *
  * A queue is failing while its failures meet all three of these conditions
- * (docs/decisions/scheduling.md#failing-queues):
+ * (docs/decisions/tasks.md#failing-queues):
  *
  * - Intense: At least 80% of the queue's attempts in the last two minutes have failed. If there was
  *   no attempt in that time because the backoffs are long, it is enough that the last attempt

@@ -60,7 +60,7 @@ const SPARE_QUEUES_PER_RANGE = 2 * MAX_QUEUES;
 /**
  * Records what the queues do, in memory. All figures of the API that cover a period are views of
  * this record, so they agree with each other and do not depend on retention. Every manager records
- * what it applies, so the figures survive a failover (docs/decisions/scheduling.md#queue-figures).
+ * what it applies, so the figures survive a failover (docs/decisions/tasks.md#queue-figures).
  */
 export class QueueRecorder {
   /** Percentiles need too much memory for the intervals of a day, so they have their own record. */

@@ -1,7 +1,8 @@
 /**
  * Keeps the temporary (scratch) directories of programs from filling the disk. The watch polls the
  * free space, which is cheap. Only when that falls below a reserve does it measure the directories,
- * and then it evicts (kills) the program with the largest directory (docs/decisions/worker.md).
+ * and then it evicts (kills) the program with the largest directory
+ * (docs/decisions/tasks.md#the-worker).
  */
 import { execFile } from 'node:child_process';
 import { statfs } from 'node:fs/promises';

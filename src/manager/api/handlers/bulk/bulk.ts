@@ -19,7 +19,7 @@ import { Selection } from './selection.js';
 
 type BulkRoute = 'cancelTasks' | 'retryTasks';
 
-/** Cancel and retry by filter (docs/decisions/sdk.md#bulk-changes). */
+/** Cancel and retry by filter (docs/decisions/code.md#bulk-changes). */
 export function bulkHandlers({ replica, clock }: HandlersOptions) {
   const source = createListSource(replica, clock);
 

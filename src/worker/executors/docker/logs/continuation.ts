@@ -1,7 +1,7 @@
 /**
  * Continues the stored log of a Docker container after a restart of the worker, without reading the
- * engine's whole log (docs/decisions/worker.md). Suppose that the worker was down while the
- * container printed lines 5 and 6. The output must then be put together from three sources:
+ * engine's whole log (docs/decisions/tasks.md#the-worker). Suppose that the worker was down while
+ * the container printed lines 5 and 6. The output must then be put together from three sources:
  *
  *   the stored log     1 2 3 4                  what the previous worker process wrote to disk
  *   the engine's log       3 4 5 6 7 8          what Docker has recorded (reader.ts)

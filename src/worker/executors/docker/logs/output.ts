@@ -1,5 +1,5 @@
 /**
- * Copies the output of a container to its attempt (docs/decisions/worker.md).
+ * Copies the output of a container to its attempt (docs/decisions/tasks.md#the-worker).
  *
  * Normally the worker attaches to the container before the start, and receives the exact bytes. If
  * the worker restarts, it has to get the output that it missed from the engine's log. It uses the

@@ -1,6 +1,6 @@
 /**
  * No engine can give a running container another IP address, so the worker does that in the
- * container's network namespace (docs/decisions/applications.md#a-service-keeps-its-addresses).
+ * container's network namespace (docs/decisions/services.md#a-service-keeps-its-addresses).
  */
 import { readdir } from 'node:fs/promises';
 import { sleep, systemClock } from '../../../../shared/clock.js';

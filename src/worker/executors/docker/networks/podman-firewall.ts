@@ -1,7 +1,10 @@
 /**
  * Podman's API shows nothing of its firewall, and its isolation of networks also blocks published
  * ports. So the worker reads the rules that netavark, Podman's network tool, has written, and
- * exempts those ports (docs/decisions/applications.md#the-worker-amends-podmans-firewall).
+ * exempts those ports.
+ *
+ * Podman has no option for this, and without isolation every private port would be open. The two
+ * rules match only bridges whose names begin with `quorate`, so they stay when the worker stops.
  */
 
 import { tryReadFile } from '../../../../shared/try-read.js';

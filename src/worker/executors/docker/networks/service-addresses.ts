@@ -1,6 +1,6 @@
 /**
  * Keeps an IP address with its service after an instance has ended, because clients such as nginx
- * may have cached the address (docs/decisions/applications.md#a-service-keeps-its-addresses).
+ * may have cached the address (docs/decisions/services.md#a-service-keeps-its-addresses).
  *
  * `take` chooses the address with which a new instance starts. When an instance has ended,
  * `handOver` adds its addresses to the network namespace of a healthy instance of the same service.

@@ -1,6 +1,6 @@
 /**
  * The engine gives out the lower half of an application's IPv4 subnet, and the worker the upper
- * half (docs/decisions/applications.md#a-service-keeps-its-addresses).
+ * half (docs/decisions/services.md#a-service-keeps-its-addresses).
  */
 import { createHash } from 'node:crypto';
 import { BlockList } from 'node:net';

@@ -69,7 +69,7 @@ interface Usage {
 /**
  * Keeps `size` processes for the handlers of one file. An attempt begins only when it has a process
  * that is ready, so a start takes nothing from its timeout. The cluster is offered as many attempts
- * of each handler as the ready processes have slots (docs/decisions/worker.md).
+ * of each handler as the ready processes have slots (docs/decisions/tasks.md#the-worker).
  */
 export class ProcessPool implements Executor {
   readonly #load = defer<HandlerInfo>();

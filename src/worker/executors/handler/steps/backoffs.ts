@@ -2,7 +2,7 @@
  * Lets a step wait for its next try. Suppose that a step gets a 503, and its next try is due in a
  * second. Suspending the task would throw into the handler's `catch`, so the run waits in its slot
  * instead. Whether a run waits or is suspended depends on the task's history, and never on the load
- * of the worker (docs/decisions/steps.md).
+ * of the worker (docs/decisions/tasks.md#steps).
  *
  * - When a try fails, the step enters a backoff. The entry in the history holds the sum of all of
  *   the step's backoffs.

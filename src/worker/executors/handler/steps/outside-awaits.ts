@@ -1,3 +1,9 @@
+/*
+ * JavaScript does not show what a function awaits, and a query on a pooled connection creates
+ * nothing that async hooks could count. So a run suspends as soon as only waits are open. If the
+ * handler goes on nevertheless, the worker appends how long it had awaited, which resumes the task.
+ */
+
 import type { Clock, Timer } from '../../../../shared/clock.js';
 
 const MIN_LINGER_MS = 1000;
@@ -14,8 +20,7 @@ const MAX_TIMER_MS = 86_400_000;
 /**
  * Gives a handler time to finish what it awaits outside its steps, such as a timer or a query. The
  * worker cannot see such an await, and learns of it only when the handler continues after its
- * suspension. Later runs of that task then wait a while (linger) before they suspend
- * (docs/decisions/steps.md).
+ * suspension. Later runs of that task then wait a while (linger) before they suspend.
  */
 export class Linger {
   readonly #clock: Clock;

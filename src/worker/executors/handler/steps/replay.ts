@@ -30,7 +30,7 @@
  * An entry's `seen` says how much of the history the handler had received when it caused that
  * entry.
  *
- * Rules: docs/guides/steps.md. Reasons: docs/decisions/steps.md#one-history.
+ * Rules: docs/guides/steps.md. Reasons: docs/decisions/tasks.md#one-history.
  */
 
 import type { HistoryEntry } from '../../../../model/steps/history.js';

@@ -38,7 +38,7 @@
  *   runs, the run stops itself, and the task continues on another worker. A worker on probation
  *   does the same, but ends the run with an error that sends the task to the old version.
  *
- * Rules: docs/guides/steps.md. Reasons: docs/decisions/steps.md.
+ * Rules: docs/guides/steps.md. Reasons: docs/decisions/tasks.md#steps.
  */
 
 import { AsyncResource } from 'node:async_hooks';

@@ -1,3 +1,9 @@
+/*
+ * A step that never settled would keep the limiter around it, and other tasks would hang in every
+ * slot. Only a worker that closes is exempt from rejecting such steps. A drain, a preemption and a
+ * lost lease are not, because their process runs other tasks afterwards.
+ */
+
 import { MAX_STEPS } from '../../../../model/steps/history.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { getProcessWide } from '../../../../shared/process-wide.js';

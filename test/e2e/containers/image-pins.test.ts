@@ -2,8 +2,7 @@
 import { execSync } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { findImageDirectory } from '../../../src/worker/executors/docker/images/directory.js';
+import { createExecutor } from '../../support/containers/executor.js';
 import {
   ENGINE,
   HAS_CONTAINERD_STORE,
@@ -128,6 +127,29 @@ t.test('pinned images', { skip, timeout: 0 }, async (t) => {
     await remove('pulled');
   });
 
+  await t.test('an image that was pulled by hand is pinned for all nodes', async (t) => {
+    logIn(registry);
+    const image = `${registry}/manual:1`;
+    publish(image);
+    engine.docker('pull', image);
+    const deploy = async (id: string, more: object = {}) => {
+      await client.services.upsert(id, { ...IDLE, image, ...more });
+      await client.services.waitFor(id, LIMIT);
+      const digest = await getDigest(id);
+      await remove(id);
+      return digest;
+    };
+
+    const [reference] = JSON.parse(engine.docker('inspect', '-f', '{{json .RepoDigests}}', image));
+    t.equal(`${registry}/manual@${await deploy('manual')}`, reference);
+    t.equal(engine.docker('images', '-q', `${registry}/manual-quorate-kept`), '');
+    if (HAS_CONTAINERD_STORE)
+      t.equal(await deploy('offline', { pull: 'never' }), null, 'no registry is asked');
+
+    build(image);
+    t.equal(await deploy('rebuilt'), null, 'the registry has the tag, but not this build');
+  });
+
   // The classic store repeats the download of a layer by itself, for about a minute.
   await t.test('a job outlasts a registry that fails for a while', ON_CONTAINERD, async (t) => {
     logIn(registry);
@@ -158,11 +180,13 @@ t.test('pinned images', { skip, timeout: 0 }, async (t) => {
   });
 
   await t.test('the disk that is measured is the one with the images', async (t) => {
-    const docker = new DockerClient(engine.socket);
-    t.teardown(() => docker.close());
-    const below = HAS_CONTAINERD_STORE
-      ? 'containerd/daemon/io.containerd.snapshotter.v1.overlayfs'
-      : '';
-    t.equal(await findImageDirectory(await docker.getInfo()), join(engine.folder, 'data', below));
+    const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' });
+    t.teardown(() => executor.close(/* isDetached */ () => false));
+    await executor.open();
+    const below = HAS_CONTAINERD_STORE ? 'images/io.containerd.snapshotter.v1.overlayfs' : '';
+    t.equal(
+      await waitFor('the directory', () => executor.dataDir),
+      join(engine.folder, 'data', below),
+    );
   });
 });

@@ -3,11 +3,7 @@ import { execSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.js';
-import {
-  HAS_CONTAINERD_STORE,
-  IMAGE,
-  PrivateEngine,
-} from '../../support/containers/private-engine.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
 import { TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
@@ -64,8 +60,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     });
 
     // The migration (`beforeRollout`) succeeds only if it can read db.ini.
-    // The newer Docker cannot give it a file inside a volume (docs/known-issues.md).
-    const target = HAS_CONTAINERD_STORE ? '/conf/db.ini' : '/data/conf/db.ini';
+    const target = '/data/conf/db.ini';
     const { code, stderr } = await apply({
       command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
       files: [{ target, content: 'exit 0' }],

@@ -233,7 +233,12 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
   engine.addImage();
 
   const plainText = "a worker without root cannot read the cluster's tokens";
-  const cluster = await TestCluster.start(t, { managers: 1, workers: [], plainText });
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: [],
+    plainText,
+    managerArgs: ['--insecure'],
+  });
   const { client, local } = cluster;
 
   for (const [name, steps, expected] of ENGINE === 'docker' ? LIKE_DOCKER : []) {

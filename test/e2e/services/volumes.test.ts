@@ -296,9 +296,11 @@ t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
 t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start();
   t.teardown(() => engine.close());
+  const mountable = temporary(t);
+  fs.writeFileSync(join(mountable, 'value'), '42');
   const { client, at, start, stop, untilLog } = await startCluster(t, [
     ...['--docker-host', engine.socket, '--allow-user', '0', '--allow-user', '1000:1001'],
-    ...['--allow-mount', temporary(t)],
+    ...['--allow-mount', mountable],
   ]);
   await start('w1');
   await client.services.upsert('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
@@ -364,12 +366,41 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   const sources = engine.docker('inspect', '-f', '{{json .Mounts}}', engine.docker('ps', '-q'));
   t.notMatch(sources, /db\/data\//, 'no source is a path that a task can change');
 
+  await client.services.delete('shared');
+  await waitFor('the writer to end', () => engine.docker('ps', '-q') === '');
+
+  // A job can have a mounted file inside a volume that it only reads, and still return a value.
+  const volumes = [{ name: 'db', target: '/v', readOnly: true }];
+  const mounts = [{ source: join(mountable, 'value'), target: '/v/rows/conf/c', readOnly: true }];
+  const container = { image: IMAGE, network: 'none', mounts };
+  const command = ['sh', '-c', 'cat /v/rows/conf/c > $QUORATE_VALUE_FILE'];
+  const job = await client.submit({ run: { type: 'container', ...container, command }, volumes });
+  t.match((await client.waitFor(job.id, LIMIT)).result, { value: 42 });
+
+  // The next worker must read the files of such an instance, in order to restart it in place.
+  await client.services.upsert('reader', {
+    ...container,
+    command: ['sleep', '1000'],
+    volumes,
+    files: [{ target: '/outside', content: ' and more' }],
+    update: { minHealthyTime: 0 },
+  });
+  await client.services.waitFor('reader', LIMIT);
+  const findReader = () => engine.docker('ps', '-q');
+  const adopted = findReader();
+  await stop('w1', 'SIGTERM');
+  await start('w1');
+  t.equal(findReader(), adopted);
+  engine.docker('kill', adopted);
+  await waitFor('the restart', () => !['', adopted].includes(findReader()));
+  t.equal(engine.docker('exec', findReader(), 'cat', '/v/rows/conf/c', '/outside'), '42 and more');
+  await client.services.delete('reader');
+
   // The directory at the VOLUME is removed, and then replaced by a link to a path of the node.
   fs.renameSync(rows, `${rows}.old`);
   t.equal(await read('ls /v'), 'log\nrows.old\n', 'a reader needs no directory at the VOLUME');
   fs.symlinkSync(at('w1', 'wal', 'data'), rows);
   t.match(await read('cat /v/rows/w'), /No such file/, 'a link does not lead to the node');
-  await client.services.delete('shared');
 });
 
 t.test(

@@ -61,14 +61,18 @@ export const ENGINE: EngineKind = process.env['TEST_ENGINE'] === 'podman' ? 'pod
  */
 export const HAS_CONTAINERD_STORE = process.env['TEST_ENGINE'] === 'containerd';
 const NEW_DOCKER = process.env['NEW_DOCKER'];
-const DOCKERD = HAS_CONTAINERD_STORE
-  ? [
-      'env',
-      `PATH=${NEW_DOCKER}/usr/sbin:${NEW_DOCKER}/usr/bin:${process.env['PATH']}`,
-      'dockerd',
-      '--feature=containerd-snapshotter=true',
-    ]
-  : ['dockerd'];
+/** A function, because a test may put a program of its own into the PATH. */
+const withNewDocker = (...command: string[]): string[] => [
+  'env',
+  `PATH=${NEW_DOCKER}/usr/sbin:${NEW_DOCKER}/usr/bin:${process.env['PATH']}`,
+  ...command,
+];
+/** These plugins are for Kubernetes, or would use paths outside the engine's folder. */
+const CONTAINERD_CONFIG = `version = 3
+disabled_plugins = [
+  'io.containerd.grpc.v1.cri', 'io.containerd.cri.v1.images', 'io.containerd.cri.v1.runtime',
+  'io.containerd.nri.v1.nri', 'io.containerd.internal.v1.opt',
+]`;
 
 /**
  * A private container engine in its own namespaces. Its containers have no network access, and
@@ -189,9 +193,10 @@ export class PrivateEngine {
     // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
     const ownSocket = this.#isSocketActivated ? null : this.socket;
+    const dockerd = HAS_CONTAINERD_STORE ? await this.#beginContainerd() : ['dockerd'];
     const daemon =
       this.kind === 'docker'
-        ? [...holder, ...DOCKERD, ...pathArgs, ...settingArgs]
+        ? [...holder, ...dockerd, ...pathArgs, ...settingArgs]
         : [...holder, ...configurePodman(this.folder, ownSocket, this.podmanFirewall)];
     await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
 
@@ -207,6 +212,32 @@ export class PrivateEngine {
         );
       await new Promise((resolve) => setTimeout(resolve, 200));
     }
+  }
+
+  /**
+   * Starts containerd unless it is running, and returns the command of a Docker that uses it. As on
+   * a real machine, containerd outlives Docker. A containerd that stopped with Docker would forget
+   * the exit codes of containers that end in the meantime.
+   */
+  async #beginContainerd(): Promise<string[]> {
+    const at = (name: string): string => join(this.folder, name);
+    const address = at('containerd.sock');
+    writeFileSync(at('containerd.toml'), CONTAINERD_CONFIG);
+
+    const responds = `ctr --connect-timeout 1s --address ${address} version > /dev/null 2>&1`;
+    const paths = `--root ${at('data/images')} --state ${at('containerd')} --address ${address}`;
+    const start = `containerd --config ${at('containerd.toml')} ${paths} > ${at('containerd.log')} 2>&1`;
+    const script = `[ -e ${address} ] && ${responds} && exit
+      ${start} &
+      until ${responds}; do kill -0 $! || exit 1; sleep 0.05; done`;
+    await this.#inside(withNewDocker('sh', '-c', script));
+
+    return withNewDocker(
+      'dockerd',
+      '--feature=containerd-snapshotter=true',
+      '--containerd',
+      address,
+    );
   }
 
   /**

@@ -18,6 +18,7 @@ import type { AdoptedAttempt } from '../executor.js';
 import type { ContainerSummary } from './api-types.js';
 import type { DockerClient } from './client.js';
 import type { PulledImages } from './images/cleanup.js';
+import { findDetourLink, whileCopying } from './mounts/detour.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { fetchValueFile } from './results-archive.js';
 
@@ -84,7 +85,8 @@ export async function recoverAttempt(
   { assignment, resources }: LabelledAttempt,
   policy: ContainerPolicy,
 ): Promise<Pick<AdoptedAttempt, 'assignment' | 'resources'>> {
-  const { Config, Image } = await docker.inspect(id);
+  const container = await docker.inspect(id);
+  const { Config, Image } = container;
   const { instance, run, config } = assignment;
 
   const hasFiles = Boolean(config?.files?.length);
@@ -94,9 +96,11 @@ export async function recoverAttempt(
 
   // A restart in place must run the same image, wherever its tag points by then.
   const imageDigest =
-    instance?.imageDigest ?? (await images.pin(run.image, await docker.inspectImage(Image)));
+    instance?.imageDigest ?? (await images.pin({ run }, await docker.inspectImage(Image)));
   const env = Object.fromEntries(Config.Env.map(splitAtFirstEquals));
-  const { secrets, files } = await readSecretsAndFiles(docker, id, assignment, env);
+  const { secrets, files } = await whileCopying(findDetourLink(container), () =>
+    readSecretsAndFiles(docker, id, assignment, env),
+  );
 
   // The references in the container's variables have already been filled in. Escape whatever looks
   // like a reference with another `$`, so that a restart does not fill them in a second time. In

@@ -66,6 +66,7 @@ export interface ContainerDetails {
     readonly Cmd?: readonly string[] | null;
   };
   readonly HostConfig: { readonly Init?: boolean };
+  readonly Mounts?: readonly { readonly Source: string; readonly Destination: string }[] | null;
   readonly NetworkSettings?: {
     readonly Networks?: { readonly [name: string]: { readonly IPAddress: string } } | null;
   };

@@ -48,6 +48,7 @@ import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.js';
 import { countMachineOomKills } from './exits/oom-kills.js';
 import { withMark } from './exits/stop-marks.js';
 import { findHealthCheck, listExposedPorts, listImageVolumes, pinImage } from './images/image.js';
+import type { ImageRequest } from './images/origin.js';
 import { ContainerOutput } from './logs/output.js';
 import { checkCreated } from './preflight.js';
 import { RestartWatch } from './restart-watch.js';
@@ -167,6 +168,10 @@ export class ContainerAttempt implements RunningAttempt {
 
   get #isInstance(): boolean {
     return this.#assignment.instance !== undefined;
+  }
+
+  get #imageRequest(): ImageRequest {
+    return { run: this.#run, registryLogin: this.#assignment.registryLogin };
   }
 
   /** Stops watching, and leaves the container running for the next worker process to adopt. */
@@ -404,7 +409,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   #outcomeWithoutStart(id: string): ExecutionOutcome | Promise<ExecutionOutcome> {
     const { preflight } = this.#assignment;
-    if (preflight) return checkCreated(this.#context, id, this.#run, preflight);
+    if (preflight) return checkCreated(this.#context, id, this.#imageRequest, preflight);
     return createOutcome('succeeded', {});
   }
 
@@ -484,7 +489,7 @@ export class ContainerAttempt implements RunningAttempt {
 
     const { Image, NetworkSettings } = await docker.inspect(id);
     const image = await docker.inspectImage(Image);
-    const imageDigest = await images.pin(this.#run.image, image);
+    const imageDigest = await images.pin(this.#imageRequest, image);
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
     if (address !== null) await network?.onStarted(address);
 

@@ -542,6 +542,18 @@ export class DockerClient {
     throw new DockerApiError(isMissing ? 404 : 500, error);
   }
 
+  /** Whether the image's registry offers the image to this login. Never rejects. */
+  canPull(image: string, login: RegistryLogin | null, abortSignal: AbortSignal): Promise<boolean> {
+    const authconfig = login ?? undefined;
+    const path = `/distribution/${image}/json`;
+    const request = { method: 'GET', path, authconfig, abortSignal, statusCodes: { 200: true } };
+    const ask = ({ modem }: Docker) => promisify(modem.dial.bind(modem))(request);
+    return this.#request(ask).then(
+      () => true,
+      () => false,
+    );
+  }
+
   /** Creates an image with the files of a tar archive. */
   async importImage(repo: string, archive: Readable): Promise<void> {
     await this.#request(async (docker, abortSignal) =>

@@ -28,6 +28,7 @@ import { NETWORK_NOT_FOUND } from './exits/error-outcome.js';
 import { pullImage } from './images/pull.js';
 import { refuseUncoveredVolumes } from './images/uncovered-volumes.js';
 import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './logs/output.js';
+import { type Detour, prepareDetour, whileCopying } from './mounts/detour.js';
 import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
 import { prepareMounts } from './mounts/image-mounts.js';
 import type { LateMounts } from './mounts/late-mounts.js';
@@ -66,6 +67,8 @@ export class ContainerSetup {
    * them. Step 2 sets this, and it stays null if there are none.
    */
   #lateMounts: LateMounts | null = null;
+  /** Step 2 sets this too, if a file is mounted inside a read-only volume. */
+  #detour: Detour | null = null;
   #hasPulled = false;
   /** This changes to FALLBACK_LOG_CONFIG if the engine lacks the preferred log driver. */
   #logConfig: object = LOG_CONFIG;
@@ -144,6 +147,7 @@ export class ContainerSetup {
       await refuseUncoveredVolumes(docker, this.#assignment, image);
       const prepared = await this.#prepareImageMounts({ ...run, image });
       this.#lateMounts = prepared.lateMounts;
+      this.#detour = await this.#prepareDetour(prepared.run);
       const joined = await this.#joinNetwork(prepared.run);
 
       const options = {
@@ -153,6 +157,7 @@ export class ContainerSetup {
         resultVariables: this.#resultVariables,
         lateMounts: this.#lateMounts,
         volumeFiles: this.#volumeFiles,
+        detour: this.#detour,
         logConfig: this.#logConfig,
       };
       return await this.withNetwork(() =>
@@ -170,6 +175,12 @@ export class ContainerSetup {
       await this.#repairOrThrow(error, run);
       return null;
     }
+  }
+
+  async #prepareDetour({ mounts = [] }: ContainerRun): Promise<Detour | null> {
+    const { docker, volumes } = this.#context;
+    if (!volumes.some(({ readOnly }) => readOnly) || (await docker.isPodman())) return null;
+    return prepareDetour(volumes, [...mounts, ...this.#volumeFiles], this.#assignment.epoch);
   }
 
   /** Removes the cause of a failed creation, if that is a missing log driver or image. */
@@ -248,7 +259,11 @@ export class ContainerSetup {
   }
 
   /** Puts the mount points and files that the program expects into the created container. */
-  async populate(id: string, results: FileHandle | null): Promise<void> {
+  populate(id: string, results: FileHandle | null): Promise<void> {
+    return whileCopying(this.#detour?.link.source ?? null, () => this.#copyInto(id, results));
+  }
+
+  async #copyInto(id: string, results: FileHandle | null): Promise<void> {
     await this.#createMountPoints(id);
     // So far, only helper containers have been written to. The parent directories must come before
     // any other access to this container's files, or the engine would create them as root.

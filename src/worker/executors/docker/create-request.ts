@@ -11,6 +11,7 @@ import { toTraceVariables } from '../trace-variables.js';
 import { LEASE_VARIABLE } from '../watchdog.js';
 import type { AttemptContext } from './context.js';
 import { toHostConfig } from './engine-options.js';
+import { type Detour, withDetour } from './mounts/detour.js';
 import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
 import type { VolumeFile } from './mounts/volume-files.js';
 import { WRITES_LABEL } from './mounts/writers.js';
@@ -36,6 +37,7 @@ interface CreateOptions {
   readonly lateMounts: LateMounts | null;
   /** The service's files whose targets lie inside a volume. They are mounted instead of copied. */
   readonly volumeFiles: readonly VolumeFile[];
+  readonly detour: Detour | null;
   readonly logConfig: object;
 }
 
@@ -181,11 +183,11 @@ function toNanoCpus(cpuMillis: number): number {
 
 function listMounts(
   { mounts = [] }: ContainerRun,
-  { context, lateMounts, volumeFiles }: CreateOptions,
+  { context, lateMounts, volumeFiles, detour }: CreateOptions,
 ): object[] {
   const files = volumeFiles.map((file) => ({ ...file, readOnly: true }));
   const all = withLateMounts(lateMounts, [...mounts, ...context.volumes, ...files]);
-  return all.map(({ source, target, readOnly }) => ({
+  return withDetour(detour, all).map(({ source, target, readOnly }) => ({
     Type: 'bind',
     Source: source,
     Target: target,

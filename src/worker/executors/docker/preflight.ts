@@ -4,11 +4,11 @@
  */
 import { posix } from 'node:path';
 import type { PreflightOptions } from '../../../model/service.js';
-import type { ContainerRun } from '../../../model/task.js';
 import { isInVolume } from '../../../model/workflow-parameters.js';
 import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
 import type { AttemptContext } from './context.js';
 import { findStartProblem, readEntry } from './images/executables.js';
+import type { ImageRequest } from './images/origin.js';
 import { findUser } from './results-archive.js';
 
 /** Modes such as `host` and `container:NAME` do not name a network that could be missing. */
@@ -23,9 +23,10 @@ const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
 export async function checkCreated(
   { docker, images }: Pick<AttemptContext, 'docker' | 'images'>,
   id: string,
-  { image, network, mounts = [] }: ContainerRun,
+  request: ImageRequest,
   { programs, targets }: PreflightOptions,
 ): Promise<ExecutionOutcome> {
+  const { image, network, mounts = [] } = request.run;
   const { Config, Image } = await docker.inspect(id);
 
   const namesNetwork = network && !NETWORK_MODE.test(network);
@@ -57,6 +58,6 @@ export async function checkCreated(
   }
 
   // The preflight's output tells the leader exactly which image was checked.
-  const output = (await images.pin(image, await docker.inspectImage(Image))) ?? '';
+  const output = (await images.pin(request, await docker.inspectImage(Image))) ?? '';
   return createOutcome('succeeded', { output });
 }

@@ -6,8 +6,9 @@
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { codedFailure, createOutcome, type ExecutionOutcome } from '../../executor.js';
 import type { AttemptOutput } from '../../output.js';
-import { succeedWith } from '../../value-file.js';
+import { succeedWith, type ValueFile } from '../../value-file.js';
 import type { AttemptContext } from '../context.js';
+import { findDetourLink, whileCopying } from '../mounts/detour.js';
 import { fetchValueFile } from '../results-archive.js';
 import { countMachineOomKills, findOomKill } from './oom-kills.js';
 
@@ -75,7 +76,7 @@ export async function toExitOutcome(
   // was killed for lack of memory.
   if (exitCode === 0 && !isOomKilled)
     return assignment.instance === undefined
-      ? succeedWith(await fetchValueFile(docker, id), fields)
+      ? succeedWith(await fetchValue(context, id), fields)
       : createOutcome('succeeded', fields);
 
   if (!isOomKilled && !events.includes('oom'))
@@ -87,6 +88,12 @@ export async function toExitOutcome(
       ? `it took more than the ${memoryMiB} MiB of memory that it asked for`
       : 'the machine had no memory left for it';
   return codedFailure('outOfMemory', `${reason} (exited with code ${exitCode})`, fields);
+}
+
+async function fetchValue({ docker, volumes }: AttemptContext, id: string): Promise<ValueFile> {
+  // Most jobs have no volumes, and are spared the inspection.
+  const link = volumes.length === 0 ? null : findDetourLink(await docker.inspect(id));
+  return whileCopying(link, () => fetchValueFile(docker, id));
 }
 
 /**

@@ -23,6 +23,7 @@ import type { DockerClient } from '../client.js';
 import type { ImageAdvisor } from './advisor.js';
 import { findDigest } from './image.js';
 import { keepBuild } from './kept-builds.js';
+import { type ImageRequest, isInRegistry } from './origin.js';
 
 interface PulledImage {
   /**
@@ -169,11 +170,16 @@ export class PulledImages {
 
   /**
    * Returns the digest or the local id to which a service is pinned, if the service has got this
-   * image under `name`. No registry could replace a local image, so that image is also kept.
+   * image for its request. No registry could replace a local image, so that image is also kept.
    */
-  async pin(name: string, image: ImageDetails): Promise<string | null> {
+  async pin(request: ImageRequest, image: ImageDetails): Promise<string | null> {
+    const name = request.run.image;
     const pin = findDigest(name, image, this.#wasPulled(image.Id ?? '', name));
-    if (pin?.startsWith(LOCAL_IMAGE_PREFIX)) await keepBuild(this.#docker, name, image);
+    if (!pin?.startsWith(LOCAL_IMAGE_PREFIX)) return pin;
+
+    if (await isInRegistry(this.#docker, this.#options.clock, request, image))
+      return findDigest(name, image, true);
+    await keepBuild(this.#docker, name, image);
     return pin;
   }
 

@@ -21,6 +21,9 @@ export interface VolumeFile extends ResolvedFile {
 /** The folder beside a volume that holds one directory for each attempt, named by its epoch. */
 const getFolder = (volumePath: string): string => join(dirname(volumePath), 'files');
 
+export const getAttemptFolder = (volume: Mount, epoch: number): string =>
+  join(getFolder(volume.source), `${epoch}`);
+
 /** The files of an attempt that lie in one of its volumes. */
 export function findVolumeFiles(
   files: readonly ResolvedFile[],
@@ -31,7 +34,7 @@ export function findVolumeFiles(
   return files.flatMap((file, index) => {
     const volume = innermostFirst.find(({ target }) => isWithin(file.target, target));
     if (volume === undefined) return [];
-    return { ...file, volume, source: join(getFolder(volume.source), `${epoch}`, `${index}`) };
+    return { ...file, volume, source: join(getAttemptFolder(volume, epoch), `${index}`) };
   });
 }
 

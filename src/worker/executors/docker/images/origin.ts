@@ -1,0 +1,50 @@
+/**
+ * Finds out whether other nodes could pull an image that this worker has not pulled itself. Most
+ * releases of Docker's containerd store show no difference between a local build and an image that
+ * somebody has pulled or pushed by hand, so the engine is made to ask the registry.
+ */
+import type { ContainerRun } from '../../../../model/task.js';
+import { splitImageName } from '../../../../protocol/image-name.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import type { Clock } from '../../../../shared/clock.js';
+import type { ImageDetails } from '../api-types.js';
+import type { DockerClient } from '../client.js';
+import { isInContainerdStore, isSha256 } from './image.js';
+import { findRegistryLogin, toServerAddress } from './registry-login.js';
+
+/** A node without a route to the registry delays the first start of a version by this much. */
+const REGISTRY_TIMEOUT_MS = 5000;
+
+/** How a task has asked for its image. */
+export interface ImageRequest {
+  readonly run: ContainerRun;
+  readonly registryLogin?: Assignment['registryLogin'];
+}
+
+/** False also if the registry does not respond, which leaves the image pinned to this node. */
+export async function isInRegistry(
+  docker: DockerClient,
+  clock: Clock,
+  { run, registryLogin }: ImageRequest,
+  image: ImageDetails,
+): Promise<boolean> {
+  const isOriginUnknown = isInContainerdStore(image) && image.Identity == null;
+  if (!isOriginUnknown || run.pull === 'never' || isSha256(run.image)) return false;
+
+  const timeout = new AbortController();
+  const timer = clock.after(REGISTRY_TIMEOUT_MS, () => timeout.abort());
+  const { signal } = timeout;
+  const name = `${splitImageName(run.image).repository}@${image.Id}`;
+  try {
+    if (registryLogin) {
+      const { registry, username, password } = registryLogin;
+      const login = { username, password, serveraddress: toServerAddress(registry) };
+      if (await docker.canPull(name, login, signal)) return true;
+    }
+
+    const ownLogin = await findRegistryLogin(name, signal).catch(() => null);
+    return !signal.aborted && (await docker.canPull(name, ownLogin, signal));
+  } finally {
+    timer.cancel();
+  }
+}

@@ -17,8 +17,8 @@ interface Request {
   readonly array?: { inputs?: unknown; payloads?: unknown };
 }
 
-/** Matches a key that JavaScript would move, and a float that it might write as an integer. */
-const CHANGED_BY_PARSING = /"\d+"\s*:|[:[,]\s*-?\d+(?:\.0+|(?:\.\d+)?[eE][+-]?\d+)\s*[,\]}]/;
+/** Matches a key that JavaScript would move, and a float that it might write differently. */
+const CHANGED_BY_PARSING = /"\d+"\s*:|[:[,]\s*-?\d+(?:\.\d*0|(?:\.\d+)?[eE][+-]?\d+)\s*[,\]}]/;
 
 /** Changes `request`, which is the parsed `text` of a task, a list, a workflow or a schedule. */
 export function keepInputTexts(request: unknown, text: string): void {
@@ -41,16 +41,35 @@ function keepInTasks(tasks: readonly Request[], text: string): void {
 }
 
 function keepInTask(task: Request | null | undefined, text: string): void {
-  const { run, array } = task ?? {};
-  if (run?.type !== 'handler' || !CHANGED_BY_PARSING.test(text)) return;
-  if (run.input != null) keepInputText(run, readText(readText(text, 'run'), 'input'));
+  if (!task?.run || !CHANGED_BY_PARSING.test(text)) return;
 
+  if (task.run.type === 'handler' && task.run.input != null)
+    keepInputText(task.run, readText(readText(text, 'run'), 'input'));
+  keepArrayTexts(task, text);
+}
+
+/** Changes the array of a task, if the task has one. `text` is the whole task. */
+export function keepArrayTexts(task: Request, text: string): void {
+  if (Array.isArray(task.array?.inputs))
+    keepElementTexts(task, readText(readText(text, 'array'), 'inputs'));
+}
+
+/** Changes the array of a task, whose `inputs` are the parsed `list`. */
+export function keepElementTexts({ run, array }: Request, list: string): void {
   const inputs = array?.inputs;
   if (!array || !Array.isArray(inputs) || array.payloads !== undefined) return;
-  const texts = listItemTexts(readText(readText(text, 'array'), 'inputs'));
-  if (!texts.every((item, index) => isValid(inputs[index], item))) return;
-  array.payloads = texts.map(compactJson);
-  delete array.inputs;
+
+  const texts = listItemTexts(list).map(compactJson);
+  if (!texts.every((text, index) => isValid(inputs[index], text))) return;
+  if (texts.every((text, index) => text === stringifyJson(inputs[index]))) return;
+
+  if (run?.type === 'handler') {
+    array.payloads = texts;
+    delete array.inputs;
+  } else {
+    // A program gets its input in a variable, where `3.10` and `3.1` are different texts.
+    array.inputs = inputs.map((input, index) => (typeof input === 'string' ? input : texts[index]));
+  }
 }
 
 /** Changes a handler's `run`, whose `input` is the parsed `text`. */

@@ -194,6 +194,12 @@ export class YamlFile {
     return { node: this.resolve(pair.value), offset: getOffset(pair.key), parsedKey };
   }
 
+  /** The keys of a map in their written order, which an object loses for keys such as `42`. */
+  listKeys(map: unknown): string[] {
+    const node = this.resolve(map);
+    return isMap(node) ? [...this.#getEntries(node).keys()] : [];
+  }
+
   errorAt(offset: number | undefined, reason: string): Error {
     return this.#createError(this.lineAt(offset), reason);
   }

@@ -3,6 +3,7 @@
  * converted back to the form that it has in a file, so that users recognize the fields.
  */
 
+import { mapFields } from '../../client/short-forms.js';
 import { isSame } from '../../cluster/queries/services/services.js';
 import { scheduledTaskView } from '../../cluster/queries/views.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
@@ -33,14 +34,29 @@ export function diffSchedules(
 ): Change['fields'] {
   const before = toScheduleFields(replica, stored);
   const after = toScheduleFields(replica, wanted);
+  const [oldTexts, newTexts] = [getInputTexts(before), getInputTexts(after)];
   replacePayloads([before, after], budget);
   if (!isSame(before, after)) return diff(before, after, SCHEDULE_SHAPE);
+
+  // `1` and `1.0` are equal here, but a Python handler gets an integer or a float.
+  if (!isSame(oldTexts, newTexts)) return diff(oldTexts, newTexts, SCHEDULE_SHAPE);
 
   // The order of a workflow's tasks is shown only if nothing else differs.
   const getOrder = ({ task }: ScheduleSpec) => ({
     workflow: { order: workflowOf(task)?.members?.map(getMemberName) },
   });
   return diff(getOrder(stored), getOrder(wanted), SCHEDULE_SHAPE);
+}
+
+/** The inputs of a schedule as they are stored, under the names that its diff uses. */
+function getInputTexts({ task, workflow }: ScheduleFields): object {
+  const toText = (member: object | undefined): object => {
+    const payload = findHolders(member)[0]?.payload;
+    return { run: { input: typeof payload === 'object' ? payload.sha256 : payload } };
+  };
+  return workflow
+    ? { workflow: { tasks: mapFields(workflow.tasks, (member) => toText(member as object)) } }
+    : { task: toText(task) };
 }
 
 /** The member `build` of a stored workflow has the id `:build`. */

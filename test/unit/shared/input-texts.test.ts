@@ -26,6 +26,13 @@ t.test('an input that JavaScript would change becomes a payload', async (t) => {
   });
 });
 
+t.test('a program gets each number of an array as it was written', async (t) => {
+  t.same(keep('{"run": {"type": "exec"}, "array": {"inputs": [3.10, "a", {"b": 2.0}]}}'), {
+    run: { type: 'exec' },
+    array: { inputs: ['3.10', 'a', '{"b":2.0}'] },
+  });
+});
+
 t.test('any other request stays as it is, so that validation sees its faults', async (t) => {
   for (const text of [
     toTask('{"7": 1.5}'),
@@ -33,7 +40,7 @@ t.test('any other request stays as it is, so that validation sees its faults', a
     toTask(`${'['.repeat(10_000)}1.0${']'.repeat(10_000)}`),
     '{"run": {"type": "handler", "input": 1.0, "payload": "2"}}',
     '{"run": {"type": "handler"}, "array": {"inputs": [1.0, 1e999]}}',
-    '{"run": {"type": "exec"}, "array": {"inputs": [1.0]}}',
+    '{"run": {"type": "exec"}, "array": {"inputs": [1.0, 1e999]}}',
     '{"run": 1.0, "task": null}',
   ]) {
     const { run, array } = keep(text) as { run: { payload?: string }; array?: object };

@@ -2,12 +2,13 @@
  * Reads the files that define workflows, services, queues and schedules.
  *
  * A file is more lenient than the API. For example, a task may say `run: echo hello`, where the API
- * needs `{ type: 'exec', argv: ['echo', 'hello'] }`. So a file is read in three steps:
+ * needs `{ type: 'exec', argv: ['echo', 'hello'] }`. So a file is read in four steps:
  *
  * 1. definition-source.ts parses the YAML, and remembers the line of each field.
  * 2. short-forms.ts rewrites the short forms.
  * 3. For `quorate apply` only, manifest-interpolation.ts fills in variables and the texts of other
  *    files.
+ * 4. exact-inputs.ts restores what parsing has changed in the inputs of tasks.
  *
  * The manager validates the result, and reports a mistake by the path of its field. `locate` turns
  * that path into a line of the file.
@@ -18,6 +19,7 @@ import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js'
 import { shell } from '../../../model/text/shell.js';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
 import { DefinitionSource } from './definition-source.js';
+import { keepWrittenInputs } from './exact-inputs.js';
 import { type ManifestContext, ManifestFiller } from './manifest-interpolation.js';
 import { ShortForms } from './short-forms.js';
 
@@ -50,6 +52,7 @@ export class DefinitionFile {
     const template = new ShortForms(this.#source, manifest ? 'manifest' : 'workflow').expand();
     this.#filler = manifest ? new ManifestFiller(this.#source, template, manifest) : null;
     this.content = this.#filler?.fill() ?? template;
+    keepWrittenInputs(this.content, this.#source);
 
     this.takenFromDotEnv = this.#filler?.takenFromDotEnv ?? new Set();
     // A value from an env file may contain `${cluster.managers}` as plain text. `setManagers` is
@@ -65,6 +68,7 @@ export class DefinitionFile {
     if (this.#filler === null) return;
     this.#filler.setManagers(addresses);
     this.content = this.#filler.fill();
+    keepWrittenInputs(this.content, this.#source);
   }
 
   /** The name that a field of `content` has in the file, such as `run` for `command`. */

@@ -25,17 +25,17 @@ export class DefinitionSource {
   readonly name: string;
   /** The parsed file, with its short forms and variables. */
   readonly written: Fields;
-  readonly #yaml: YamlFile;
+  readonly yaml: YamlFile;
 
   /** `-` is stdin. Throws UsageError. */
   constructor(path: string) {
     this.name = path === '-' ? 'stdin' : path;
-    this.#yaml = new YamlFile(
+    this.yaml = new YamlFile(
       readText(path, this.name),
       (line, reason) => new UsageError(`${this.name}:${line}: ${reason}`, 'invalidRequest'),
     );
 
-    const written = this.#yaml.toJson();
+    const written = this.yaml.toJson();
     if (!isFields(written))
       throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
     this.written = written;
@@ -44,17 +44,17 @@ export class DefinitionSource {
   /** The error for a field of the request: `FILE:LINE: FIELD: reason`. */
   errorAt(path: FieldPath, reason: string): Error {
     const { offset, writtenPath } = this.find(path);
-    return this.#yaml.errorAt(offset, formatFieldProblem({ path: writtenPath, reason }));
+    return this.yaml.errorAt(offset, formatFieldProblem({ path: writtenPath, reason }));
   }
 
   /** What YAML makes of a key in a section, such as `700` for the key `0700` without quotes. */
   findParsedKey(section: string, key: string): string {
-    return this.#yaml.findEntry(this.find([section]).node, key)?.parsedKey ?? key;
+    return this.yaml.findEntry(this.find([section]).node, key)?.parsedKey ?? key;
   }
 
   /** Follows a path of the request through the YAML. */
   find(path: FieldPath): Location {
-    let node: unknown = this.#yaml.document.contents;
+    let node: unknown = this.yaml.document.contents;
     let offset = 0;
     const writtenPath: (string | number)[] = [];
 
@@ -65,16 +65,16 @@ export class DefinitionSource {
       // `name: zip` stands for `run.name`, and `input` for `run.input`.
       const isImpliedRun =
         key === 'run' &&
-        this.#yaml.findEntry(node, 'run') === null &&
-        this.#yaml.findEntry(node, 'name') !== null;
+        this.yaml.findEntry(node, 'run') === null &&
+        this.yaml.findEntry(node, 'name') !== null;
       if (isImpliedArgv || isWordOfLine || isImpliedRun) continue;
 
       const isServiceCommand = key === 'command' && path[0] === 'services';
-      const isWrittenAsRun = isServiceCommand && this.#yaml.findEntry(node, 'run') !== null;
+      const isWrittenAsRun = isServiceCommand && this.yaml.findEntry(node, 'run') !== null;
       const writtenKey = isWrittenAsRun ? 'run' : key;
       writtenPath.push(writtenKey);
 
-      const entry = this.#yaml.findEntry(node, writtenKey);
+      const entry = this.yaml.findEntry(node, writtenKey);
       node = entry?.node;
       offset = entry?.offset ?? offset;
     }

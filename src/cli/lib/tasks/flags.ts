@@ -7,8 +7,9 @@ import type { Inputs } from '../../../model/options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
 import { CONDITIONS } from '../../../model/task.js';
+import { shell } from '../../../model/text/shell.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { keepInputText } from '../../../shared/input-texts.js';
+import { keepElementTexts, keepInputText } from '../../../shared/input-texts.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { collect } from '../command.js';
 import {
@@ -215,7 +216,7 @@ function parseRun(
 
   if (argv.length === 0)
     throw new UsageError(
-      `nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,
+      shell`nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,
     );
   return { type: 'exec', argv, ...commandDefaults(flags) };
 }
@@ -230,8 +231,12 @@ export const buildTaskRequest = (
   argv: readonly string[],
   newId: () => string,
   commandName = 'submit',
-): TaskRequest & { id: string } => ({
-  id: flags.id === undefined ? newId() : parseId(flags.id, '--id'),
-  run: parseRun(flags, argv, commandName),
-  ...taskDefaults(flags),
-});
+): TaskRequest & { id: string } => {
+  const request = {
+    id: flags.id === undefined ? newId() : parseId(flags.id, '--id'),
+    run: parseRun(flags, argv, commandName),
+    ...taskDefaults(flags),
+  };
+  if (flags.inputs !== undefined) keepElementTexts(request, flags.inputs.trim());
+  return request;
+};

@@ -13,7 +13,7 @@ import { parseDocument } from '../../../model/util/json-numbers.js';
 import { readFieldText } from '../../../model/util/json-text.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
-import { keepInputText, keepInputTexts } from '../../../shared/input-texts.js';
+import { keepArrayTexts, keepInputText, keepInputTexts } from '../../../shared/input-texts.js';
 import { decodeTextStream } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { parseId } from '../flags/parse.js';
@@ -100,6 +100,7 @@ export function parseTaskLine(
   const run = withCommandDefaults(task.run, runDefaults);
   const shortInput = run?.type === 'handler' ? readFieldText(text, 'input') : undefined;
   if (shortInput !== undefined) keepInputText(run, shortInput);
+  keepArrayTexts({ ...task, run }, text);
 
   // Only a map is merged with the defaults. Any other value goes to the manager as it is.
   const hasOwnBackoff = task.backoff?.constructor === Object;

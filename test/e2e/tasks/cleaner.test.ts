@@ -3,7 +3,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { HostsFiles } from '../../../src/worker/executors/docker/networks/hosts-files.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { startCli, TestCluster, temporary, waitForExit } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { WAIT_MS, waitFor } from '../../support/wait.js';
 
@@ -71,6 +71,18 @@ def total(input, context):
   t.match(await run(), { value: 0 });
   clean(t, tmp);
   t.match(await run(), { value: 0 });
+});
+
+t.test('quorate dev keeps the data of its managers', OPTIONS, async (t) => {
+  const tmp = temporary(t);
+  const args = ['dev', '--managers', '1', '--workers', '0', '--port', '31400'];
+  const dev = startCli(t, args, { env: { TMPDIR: tmp } });
+  await waitFor('it to serve', () => /ready: /.test(dev.stdout()), dev.stderr);
+
+  clean(t, tmp);
+  t.match(readdirSync(tmp, { recursive: true }).join(), /\bCURRENT\b/, 'LevelDB needs this file');
+  dev.process.kill('SIGINT');
+  await waitForExit('dev to end', dev);
 });
 
 t.test('the hosts files of containers stay', OPTIONS, async (t) => {

@@ -1,5 +1,6 @@
 /** Parses the command line with commander, runs the command, and turns errors into exit codes. */
 import { Command, CommanderError } from 'commander';
+import { shell } from '../model/text/shell.js';
 import { packageVersion } from '../shared/package.js';
 import { EXIT, ExitError, formatError, toExitCode } from '../terminal/exit.js';
 import { guardOutput } from '../terminal/output.js';
@@ -127,7 +128,7 @@ function findSynonym(command: Command, word: string): string | undefined {
 function findMisplacedCommand(command: Command): string | undefined {
   const isTop = command.parent === null;
   const name = command.args.slice(0, isTop ? 2 : 1).find(isCommandName);
-  return name === undefined ? undefined : `quorate ${name}`;
+  return name === undefined ? undefined : shell`quorate ${name}`;
 }
 
 /**

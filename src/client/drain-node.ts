@@ -6,6 +6,7 @@
 
 import { findSingleWriterMount } from '../model/service.js';
 import type { TaskTemplate } from '../model/task.js';
+import { shell } from '../model/text/shell.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
@@ -88,12 +89,12 @@ export async function describeImmovableInstance(
     if (mount === undefined && volume === undefined) continue;
 
     const data = mount ? `writes to ${mount.source}` : `has volume ${volume?.name}`;
-    const { mode, instances } = await source.services.get(task.serviceId as string);
+    const { id: serviceId, mode, instances } = await source.services.get(task.serviceId as string);
     const isStaying = instances.some(({ id, state }) => id === task.id && state !== 'stopping');
     // A global service has an instance on each node, so a drain stops that instance without moving
     // it.
     if (mode !== 'global' && isStaying)
-      return `instance ${task.id} ${data}, and does not move from node ${node.id}: give the drain a deadline, or run quorate services scale ${task.serviceId} 0`;
+      return `instance ${task.id} ${data}, and does not move from node ${node.id}: give the drain a deadline, or run ${shell`quorate services scale ${serviceId} 0`}`;
   }
   return null;
 }
@@ -107,6 +108,6 @@ async function throwIfTasksRemain(source: DrainSource, { id: nodeId }: NodeView)
   if (ids.length > 0)
     throw new QuorateError(
       'drainIncomplete',
-      `tasks on node ${nodeId} are stuck: stop the worker of that node, or run quorate cancel --force ${ids.join(' ')}`,
+      `tasks on node ${nodeId} are stuck: stop the worker of that node, or run ${shell`quorate cancel --force ${ids}`}`,
     );
 }

@@ -15,6 +15,7 @@ import { dirname, join } from 'node:path';
 import pLimit from 'p-limit';
 import { isWindows } from '../../system/platform.js';
 import { clusterDigest } from '../client/access/fetch-ca.js';
+import { shell } from '../model/text/shell.js';
 import { parseToken, SECRET_LENGTH } from '../protocol/token.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
@@ -446,7 +447,7 @@ async function finishRestore(
 function printClusterNotes({ volumes, version: { next, release } }: LedCluster): void {
   for (const { name, nodeId } of volumes.filter(({ state }) => state === 'missing'))
     print(
-      `The volume ${name} is lost: ${nodeId} no longer has its data. If the volume is on a disk that is not mounted, mount the disk. Otherwise run quorate volumes restore ${name} if the volume has backups, or quorate volumes delete ${name} to begin with an empty volume.`,
+      `The volume ${name} is lost: ${nodeId} no longer has its data. If the volume is on a disk that is not mounted, mount the disk. Otherwise run ${shell`quorate volumes restore ${name}`} if the volume has backups, or ${shell`quorate volumes delete ${name}`} to begin with an empty volume.`,
     );
   if (next !== null)
     print(

@@ -4,6 +4,7 @@
  */
 
 import { existsSync } from 'node:fs';
+import { shell } from '../model/text/shell.js';
 import { isOlderRelease } from '../model/util/compare-releases.js';
 import { parseToken } from '../protocol/token.js';
 import { UsageError } from '../terminal/exit.js';
@@ -152,7 +153,7 @@ function findLocalProblem(name: string, { status }: UnitFacts): string | null {
   const [, node = name] = /^registered as (.*)/.exec(status) ?? [];
   if (node !== name)
     throw new GiveUp(
-      `it serves the node ${node}, because its name belongs to an earlier worker. Run quorate nodes delete ${name}, uninstall Quorate here, and run this command again`,
+      `it serves the node ${node}, because its name belongs to an earlier worker. Run ${shell`quorate nodes delete ${name}`}, uninstall Quorate here, and run this command again`,
     );
   return /^(serves|registered as) /.test(status)
     ? null

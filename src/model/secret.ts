@@ -14,6 +14,8 @@
  *
  * The value of a secret appears only in its record, in the command that set it, and in assignments.
  */
+
+import { shell } from './text/shell.js';
 import type { ClusterTime } from './time.js';
 
 /** A name cannot end in `.url`, because `${secrets.NAME.url}` means the URL-encoded value. */
@@ -61,7 +63,7 @@ export const isSecretId = (entry: string): boolean => entry.includes(':');
 export const toSecretName = (entry: string): string => entry.slice(entry.indexOf(':') + 1);
 export const toSecretOwner = (id: string): string => id.split(':', 1)[0] as string;
 /** `shop DB_PASSWORD`, as the command line takes it. */
-export const toSecretArguments = (id: string): string => id.replace(':', ' ');
+export const toSecretArguments = (id: string): string[] => id.split(':');
 
 /** The ids of the application secrets that a task uses, or that a workflow's members use. */
 export const listSecretIds = (options: { readonly secrets?: readonly string[] | undefined }) =>
@@ -76,7 +78,7 @@ export const listChangedPins = (before: SecretPins = {}, after: SecretPins = {})
   Object.keys(after).filter((id) => id in before && before[id] !== after[id]);
 
 export const describeUnset = (id: string): string =>
-  `secret ${toSecretName(id)} has no value: quorate secrets set ${toSecretArguments(id)}`;
+  `secret ${toSecretName(id)} has no value: ${shell`quorate secrets set ${toSecretArguments(id)}`}`;
 
 /** `${secrets.NAME}` or `${secrets.NAME.url}`, or its escape, which begins with `$$`. */
 export const SECRET_REFERENCE = /\$?\$\{secrets\.([\w.-]*?)(\.url)?\}/g;

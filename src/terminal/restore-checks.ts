@@ -2,6 +2,7 @@
 
 import { type AtMostOnceCounts, RESTORE_REASON } from '../model/tasks/attempts.js';
 import { pluralize } from '../model/text/counts.js';
+import { shell } from '../model/text/shell.js';
 
 /** This does not apply to an independent copy, which gets new tokens and a new recovery key. */
 export const LOST_CHANGES_CHECK =
@@ -16,7 +17,7 @@ export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {
     pending > 0 &&
       `The backup has ${pluralize(pending, 'pending task')} with maxAttempts: 1. Even such a task will run a second time if it ran after the backup. List them with: quorate tasks --at-most-once --state pending --limit 0`,
     running > 0 &&
-      `The backup has ${pluralize(running, 'running task')} with maxAttempts: 1. Such a task now fails, although it may have succeeded, so check its work before you retry it. List them with: quorate tasks --at-most-once --text '${RESTORE_REASON}' --limit 0`,
+      `The backup has ${pluralize(running, 'running task')} with maxAttempts: 1. Such a task now fails, although it may have succeeded, so check its work before you retry it. List them with: ${shell`quorate tasks --at-most-once --text ${RESTORE_REASON} --limit 0`}`,
     'Signals that were sent after the backup are lost. Send them again with quorate signal before you resume, or their waits may time out.',
   ];
   return checks.filter((check) => check !== false);

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { ApplicationView } from '../../client/resources/applications.js';
+import { shell } from '../../model/text/shell.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import { describeChanges, describeTarget } from '../../protocol/text/deployments.js';
@@ -101,9 +102,7 @@ function remove(names: readonly string[], flags: ClusterFlags): Promise<void> {
       const { volumes } = await applications.get(name);
       await applications.delete(name);
       const kept =
-        volumes.length > 0
-          ? `; its data stays until quorate volumes delete ${volumes.join(' ')}`
-          : '';
+        volumes.length > 0 ? shell`; its data stays until quorate volumes delete ${volumes}` : '';
       const text = `application ${name} is deleted when its instances have ended${kept}`;
       printResult(flags, { name, state: 'removing', volumes }, text);
     }),

@@ -3,6 +3,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { toLocalName } from '../../model/application.js';
 import { formatDifference, formatValue } from '../../model/text/differences.js';
+import { shell } from '../../model/text/shell.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';
 import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
@@ -86,7 +87,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
   );
   if (prune && name !== undefined && isEmpty)
     throw new UsageError(
-      `the file declares no service, schedule, volume or queue, so --prune would remove the whole application. If you mean that, run quorate applications delete ${name}`,
+      shell`the file declares no service, schedule, volume or queue, so --prune would remove the whole application. If you mean that, run quorate applications delete ${String(name)}`,
     );
 
   // With the path, the cluster can notice that a service was applied from another file (--replace).
@@ -189,7 +190,7 @@ function formatRemark({ kind, id, action, replacesInstances }: Change) {
   if (action === 'keep') {
     const advice =
       kind === 'volume'
-        ? `its data stays until quorate volumes delete ${id}`
+        ? shell`its data stays until quorate volumes delete ${id}`
         : '--prune removes it';
     return ` (has left the file: ${advice})`;
   }

@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { AlertCode } from '../../model/alert.js';
 import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN, type ChannelFormat } from '../../model/channel.js';
+import { shell } from '../../model/text/shell.js';
 import type { ChannelView, DeliveryView } from '../../protocol/schemas/channels.js';
 import { readTextFile } from '../../shared/text-file.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
@@ -130,7 +131,7 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
   };
 
   await withClient(flags, async ({ channels }) => {
-    const text = `channel ${name} is set: try it with quorate channels test ${name}`;
+    const text = `channel ${name} is set: try it with ${shell`quorate channels test ${name}`}`;
     printResult(flags, await channels.upsert(name, channel), text);
   });
 }

@@ -7,6 +7,7 @@
 import type { Client } from '../../client/client.js';
 import { DeploymentError } from '../../client/services/deployment.js';
 import { formatRelease } from '../../model/text/differences.js';
+import { shell } from '../../model/text/shell.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';
@@ -144,7 +145,7 @@ function listProblems(service: ServiceView): string[] {
   const { id, state, blocked } = service;
   const problems = listRemarks(service);
   if (state === 'degraded')
-    problems.push(`warning: this service is not healthy, and quorate services ${id} says why`);
+    problems.push(shell`warning: this service is not healthy, and quorate services ${id} says why`);
   if (blocked !== null) problems.push(blocked);
   return problems;
 }

@@ -10,6 +10,7 @@ import { formatOptions } from '../../model/options/option.js';
 import { QUEUE_ROWS } from '../../model/options/queue.js';
 import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.js';
 import { formatExactDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
 import {
   GROUP_ORDERS,
@@ -179,8 +180,8 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
 
   const advice =
     meant === null
-      ? `If that is a typo, undo the pause with quorate queues resume ${name}.`
-      : `Did you mean ${meant}? If so, run quorate queues pause ${meant}, and quorate queues resume ${name}.`;
+      ? shell`If that is a typo, undo the pause with quorate queues resume ${name}.`
+      : `Did you mean ${meant}? If so, run ${shell`quorate queues pause ${meant}`}, and ${shell`quorate queues resume ${name}`}.`;
   return `warning: the queue ${name} has no tasks, so this pause affects only tasks that are submitted to it later. ${advice}`;
 }
 
@@ -336,7 +337,7 @@ function formatQueue(queue: QueueView): string {
     ['retrying', formatCount(queue.retrying ?? 0)],
     failingSince !== undefined && [
       'failing',
-      `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${queue.name}`,
+      `since ${formatTime(failingSince)}. See the errors with: ${shell`quorate failures --queue ${queue.name}`}`,
     ],
     ['oldest due', formatOldest(queue)],
     ['held back by', queue.bottleneck?.detail ?? '-'],

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { APPLICATION_PATTERN } from '../../model/application.js';
 import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
+import { shell } from '../../model/text/shell.js';
 import type { SecretView } from '../../protocol/schemas/secrets.js';
 import { readTextFile, STDIN } from '../../shared/text-file.js';
 import { UsageError } from '../../terminal/exit.js';
@@ -123,10 +124,9 @@ async function set(
         printStderr(
           `warning [secretExpanded]: a $ in the value of ${secret.name} was expanded, so the stored value differs from the text in the file. If the $ is part of the value, put the value in single quotes, and set it again`,
         );
-      const isReplaced = isChanged && secret.previousVersion !== null;
-      if (isReplaced && values[secret.name] === '')
+      if (isChanged && secret.previousVersion !== null && values[secret.name] === '')
         printStderr(
-          `warning [secretEmptied]: the value of ${secret.name} was replaced with an empty one. If that was a mistake, run: quorate secrets revert ${application} ${secret.name} --to ${secret.previousVersion}`,
+          `warning [secretEmptied]: the value of ${secret.name} was replaced with an empty one. If that was a mistake, run: ${shell`quorate secrets revert ${application} ${secret.name} --to ${secret.previousVersion}`}`,
         );
     }
     for (const { code, text } of warnings) printStderr(`warning [${code}]: ${text}`);
@@ -149,7 +149,8 @@ const formatChange = ({ name, version, outdatedServices }: SecretView, change: s
   [
     `${name} ${change}, at version ${version}`,
     ...outdatedServices.map(
-      (id) => `  service ${id} is behind: apply its file, or run quorate services restart ${id}`,
+      (id) =>
+        `  service ${id} is behind: apply its file, or run ${shell`quorate services restart ${id}`}`,
     ),
   ].join('\n');
 

@@ -7,6 +7,7 @@ import type { Client } from '../../client/client.js';
 import { MAX_REPLICAS } from '../../model/options/service.js';
 import { UNAVAILABLE_USAGE } from '../../model/tasks/usage.js';
 import { formatDifference, formatRelease } from '../../model/text/differences.js';
+import { shell } from '../../model/text/shell.js';
 import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import type { Usage } from '../../protocol/schemas/usage.js';
 import { listAddresses } from '../../protocol/text/instances.js';
@@ -210,7 +211,7 @@ function formatService(service: ServiceView, usage: Usage | null): string {
   for (const text of listProbationRemarks(service)) rows.push(['probation', text]);
   for (const { text } of service.warnings ?? []) rows.push(['warning', text]);
   if (usage !== null) rows.push(...describeMemory(usage));
-  if (taskId !== undefined) rows.push(['beforeRollout', `quorate logs ${taskId}`]);
+  if (taskId !== undefined) rows.push(['beforeRollout', shell`quorate logs ${taskId}`]);
 
   for (const release of versions) {
     const note = release.number === version ? ' (current)' : '';

@@ -5,6 +5,7 @@ import { v7 as uuidv7 } from 'uuid';
 import type { Client } from '../../client/client.js';
 import { TasksRejectedError } from '../../client/errors.js';
 import { pluralize } from '../../model/text/counts.js';
+import { shell } from '../../model/text/shell.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import {
   EXIT,
@@ -109,7 +110,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
       client.waitForLatest(result.id),
       bar,
       () =>
-        `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`,
+        `task ${result.id} continues: '${shell`quorate tasks ${result.id}`}' shows it, '${shell`quorate cancel ${result.id}`}' stops it`,
     );
 
     printResult(flags, task, formatFinalState);
@@ -130,7 +131,8 @@ async function waitForWorkflow(client: Client, id: string, { json = false }: Fla
   const view = await waitOrLeave(
     followWorkflow(client, id, { isQuiet: json }),
     null,
-    () => `${id} continues: 'quorate workflows ${id}' shows it, 'quorate cancel ${id}' stops it`,
+    () =>
+      `${id} continues: '${shell`quorate workflows ${id}`}' shows it, '${shell`quorate cancel ${id}`}' stops it`,
   );
   printResult({ json }, view, formatFinalState);
   if (view.state !== 'succeeded') throw new ExitError(EXIT.failed);

@@ -3,6 +3,7 @@ import { Client } from '../../client/client.js';
 import { createHttpTransport } from '../../client/transport/http-call.js';
 import type { Leftover } from '../../model/access/credentials.js';
 import { ROLES, type Role } from '../../model/access/credentials.js';
+import { shell } from '../../model/text/shell.js';
 import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
 import { withSystemCa } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
@@ -197,7 +198,7 @@ function formatRevocation(token: string, id: string, revocation: Revocation): st
   return [
     `${token} is revoked, but what it has stored remains.`,
     ...sections,
-    `To see this list again: quorate tokens revoke ${id}`,
+    shell`To see this list again: quorate tokens revoke ${id}`,
   ].join('\n');
 }
 

@@ -1,4 +1,5 @@
 import { Command } from 'commander';
+import { shell } from '../../model/text/shell.js';
 import { type JsonFlag, print, printJson, printStderr } from '../../terminal/output.js';
 
 type Action = Parameters<Command['action']>[0];
@@ -30,7 +31,7 @@ export class ListCommand extends Command {
       return this.#action?.call(this, ...args, this.opts(), this);
     };
 
-    this.#addSubcommand('ls', `List them, as quorate ${this.name()} does.`)
+    this.#addSubcommand('ls', shell`List them, as quorate ${this.name()} does.`)
       .alias('list')
       .action(() => run());
     if (argument?.name() === 'id' || argument?.name() === 'name')

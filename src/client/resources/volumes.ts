@@ -1,4 +1,5 @@
 import type { StoredBackup } from '../../model/backups/store.js';
+import { shell } from '../../model/text/shell.js';
 import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
@@ -52,7 +53,7 @@ export async function toRestoreRequest(
  */
 export function describeTaskError(taskId: string, { result }: Pick<TaskView, 'result'>): string {
   const [reason, ...advice] = `${result?.error}`.split('\n');
-  return [`${reason}. See quorate logs ${taskId}`, ...advice].join('.\n');
+  return [`${reason}. See ${shell`quorate logs ${taskId}`}`, ...advice].join('.\n');
 }
 
 /** The warnings that the worker has written into the log of a restore. */

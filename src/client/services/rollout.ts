@@ -6,6 +6,7 @@
  */
 
 import { isPreflightId } from '../../model/tasks/kind.js';
+import { shell } from '../../model/text/shell.js';
 import { shareAcrossCopies } from '../../model/util/instanceof.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
@@ -181,6 +182,6 @@ function throwIfCrashLooping(service: ServiceView): void {
   if (failure === undefined) return;
 
   const { instanceId, reason } = failure;
-  const text = `its instances keep failing, and the cluster keeps starting them. Instance ${instanceId}: ${reason}; quorate logs ${instanceId} has its output`;
+  const text = `its instances keep failing, and the cluster keeps starting them. Instance ${instanceId}: ${reason}; ${shell`quorate logs ${instanceId}`} has its output`;
   throw new RolloutError('rolloutFailed', service, text, instanceId);
 }

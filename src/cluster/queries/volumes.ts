@@ -11,6 +11,7 @@ import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
 import { getVersion, type Service } from '../../model/service.js';
+import { shell } from '../../model/text/shell.js';
 import {
   areRivals,
   FOREIGN_ID,
@@ -199,12 +200,15 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
 }
 
 /** One item for a list of remedies, or nothing if the volume declares no backups. */
-function adviseRestore(record: VolumeBackups | undefined, restoreArguments: string): string {
+function adviseRestore(
+  record: VolumeBackups | undefined,
+  restoreArguments: readonly string[],
+): string {
   if (!record?.policy) return '';
   // A restored cluster does not know of the backups that were made after its own backup.
   if (record.last === null)
-    return `look for a backup, although the cluster knows of none (quorate volumes backups ${record.name}), `;
-  return `restore its last backup (quorate volumes restore ${restoreArguments}), `;
+    return shell`look for a backup, although the cluster knows of none (quorate volumes backups ${record.name}), `;
+  return shell`restore its last backup (quorate volumes restore ${restoreArguments}), `;
 }
 
 /** Why nothing can start on the volume, and what to do; or null. */
@@ -215,20 +219,20 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
 
   const isReady = node?.readyVolumes.includes(name) === true;
   if (record?.restore && (record.restore.phase === 'loading' || !isReady))
-    return `volume ${name} is being restored: see quorate logs ${record.taskId}`;
+    return `volume ${name} is being restored: see ${shell`quorate logs ${record.taskId ?? 'TASK'}`}`;
   if (volume.state === 'creating')
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
   if (node?.state !== 'ready') {
     const nodeState = node?.state ?? 'gone';
-    const restore = adviseRestore(record, `${name} --node NODE`);
+    const restore = adviseRestore(record, [name, '--node', 'NODE']);
     return `volume ${name} is on node ${nodeId}, which is ${nodeState}: bring the node back, ${restore}or move a copy of the volume (quorate volumes move)`;
   }
   if (isReady) return null;
 
   if (hasForeign(node, name)) return describeForeign(node, name);
   if (isHome(node, volume))
-    return `volume ${name} on node ${nodeId} is an outdated copy, or an incomplete one: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
-  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, ${adviseRestore(record, name)}move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
+    return `volume ${name} on node ${nodeId} is an outdated copy, or an incomplete one: bring the newer data back, move the volume to the node that has it, or give that data up (${shell`quorate volumes move ${name} ${nodeId} --allow-outdated`})`;
+  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, ${adviseRestore(record, [name])}move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
 }
 
 /** Why no node has all these volumes ready, and what to do; or null. */
@@ -254,7 +258,7 @@ function explainUnknownVolume(state: ClusterState, { name, readOnly }: VolumeUse
     .sort((a, b) => a.session - b.session);
   if (withForeignCopy !== undefined) return describeForeign(withForeignCopy, name);
   if (!state.settings.autoCreateVolumes)
-    return `volume ${name} is unknown, and autoCreateVolumes is off, as after a restore: start the worker that has it, or create an empty one (quorate volumes create ${name} NODE)`;
+    return `volume ${name} is unknown, and autoCreateVolumes is off, as after a restore: start the worker that has it, or create an empty one (${shell`quorate volumes create ${name} NODE`})`;
   if (readOnly) return `there is no volume ${name}, and only a writer creates one`;
   return state.volumes.byName.size >= MAX_VOLUMES
     ? `volume ${name} cannot be created: the cluster has ${MAX_VOLUMES} volumes, which is the limit`

@@ -139,7 +139,7 @@ export class LostVolumes {
       const remedy =
         backup?.last || backup?.state === 'off'
           ? `run ${command}`
-          : `look for its backups with quorate volumes backups ${name}. If the store has a backup, run ${command}. Otherwise you can begin with an empty volume: write backup: false for the volume in its file, run quorate apply --detach with that file, and then run ${command}`;
+          : `look for its backups with ${shell`quorate volumes backups ${name}`}. If the store has a backup, run ${command}. Otherwise you can begin with an empty volume: write backup: false for the volume in its file, run quorate apply --detach with that file, and then run ${command}`;
       lines.push(
         `The volume ${name} is ${state}, so its services are blocked. If ${subject} is gone for good, ${remedy}`,
       );

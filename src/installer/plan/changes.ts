@@ -11,6 +11,7 @@
  */
 
 import { majority } from '../../../raft/quorum.js';
+import { shell } from '../../model/text/shell.js';
 import { isOlderRelease } from '../../model/util/compare-releases.js';
 import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION, OWN_RELEASE } from '../../model/versions.js';
 import type { Machine } from '../cluster-file.js';
@@ -365,13 +366,13 @@ function* checkIdentities(reached: readonly Reached[], cluster: LedCluster): Ite
     const isManagerElsewhere = isConnected(cluster, name) && manager?.api !== getApiUrl(machine);
     const isNodeElsewhere = node?.state === 'ready' && node.address !== machine.address;
     if (manager !== undefined && !runsManager(machine))
-      yield `${name} is a manager of the cluster, but the file gives it the role worker. The role of a machine cannot be changed. Run quorate managers remove ${name} first.`;
+      yield `${name} is a manager of the cluster, but the file gives it the role worker. The role of a machine cannot be changed. Run ${shell`quorate managers remove ${name}`} first.`;
     else if (!facts.hasData && (isManagerElsewhere || isNodeElsewhere))
       yield `The machine that the file calls ${name} is empty, but a member of that name is running at ${manager?.api ?? node?.address}. Stop that member for good, or give the new machine another name.`;
 
     const holder = cluster.managers.find(({ api }) => api === getApiUrl(machine));
     if (runsManager(machine) && manager === undefined && holder !== undefined)
-      yield `${name} has the address of the manager ${holder.name}. Call the machine ${holder.name} in the file, or run quorate managers remove ${holder.name} first.`;
+      yield `${name} has the address of the manager ${holder.name}. Call the machine ${holder.name} in the file, or run ${shell`quorate managers remove ${holder.name}`} first.`;
   }
 }
 
@@ -383,9 +384,9 @@ function describeOmitted({ reached, unreached }: Situation, cluster: LedCluster)
   return [...new Set([...managers, ...nodes])]
     .filter((name) => !listed.has(name))
     .map((name) => {
-      const leave = managers.has(name) ? `quorate managers remove ${name}` : 'stop its worker';
+      const leave = managers.has(name) ? shell`quorate managers remove ${name}` : 'stop its worker';
       const commands = nodes.has(name)
-        ? [`quorate nodes drain ${name} --wait`, leave, `quorate nodes delete ${name}`]
+        ? [shell`quorate nodes drain ${name} --wait`, leave, shell`quorate nodes delete ${name}`]
         : [leave];
       return `${name} is a member of the cluster, but it is not in the file, so it is left alone. To remove it: ${commands.join(', then ')}`;
     });

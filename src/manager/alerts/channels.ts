@@ -1,5 +1,6 @@
 import { type Alert, createAlert } from '../../model/alert.js';
 import { formatDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import type { Replica } from '../replica/replica.js';
 
 /**
@@ -23,14 +24,14 @@ export function computeChannelAlerts(replica: Replica): Alert[] {
     // In a restored copy of a cluster, the channels are switched off on purpose.
     if (isCopy) return [];
     if (target === null) {
-      const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: quorate channels add ${name} --format ${format}`;
+      const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: ${shell`quorate channels add ${name} --format ${format}`}`;
       return createAlert('channelFailing', name, text);
     }
 
     const dateMs = replica.dateMs();
     const failingMs = lastDelivery?.failingSince == null ? 0 : dateMs - lastDelivery.failingSince;
     if (failingMs < MIN_FAILING_MS) return [];
-    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}.${consequence} Repair the receiver or the URL, and then run: quorate channels test ${name}`;
+    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}.${consequence} Repair the receiver or the URL, and then run: ${shell`quorate channels test ${name}`}`;
     return createAlert('channelFailing', name, text);
   });
 }

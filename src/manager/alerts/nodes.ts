@@ -18,6 +18,7 @@ import { joinsNetwork } from '../../model/services/addresses.js';
 import type { Task } from '../../model/task.js';
 import { formatFirst } from '../../model/text/counts.js';
 import { formatDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
@@ -221,11 +222,11 @@ function describeDegraded({ id, failureRates }: NodeEntry): Alert {
 }
 
 function describeFailing([{ id }, task]: [NodeEntry, Task]): Alert {
-  const text = `Node ${id} fails most tasks of ${describeWork(task)}, so their last attempts wait for another node. Either the node is broken or their inputs are bad. See the errors with: quorate tasks ${task.id}`;
+  const text = `Node ${id} fails most tasks of ${describeWork(task)}, so their last attempts wait for another node. Either the node is broken or their inputs are bad. See the errors with: ${shell`quorate tasks ${task.id}`}`;
   return createNodeAlert('nodeFailing', id, text);
 }
 
 function describeStuck(task: Task): Alert {
-  const text = `Task ${task.id} is stuck on node ${task.status.nodeId}: its code does not stop. Restart that worker, or release the task's slot and key with: quorate cancel --force ${task.id}`;
+  const text = `Task ${task.id} is stuck on node ${task.status.nodeId}: its code does not stop. Restart that worker, or release the task's slot and key with: ${shell`quorate cancel --force ${task.id}`}`;
   return createAlert('taskStuck', task.id, text, `tasks/${encodeURIComponent(task.id)}`);
 }

@@ -10,6 +10,7 @@ import { isFull } from '../../model/queue.js';
 import { isFailure } from '../../model/tasks/attempts.js';
 import { pluralize } from '../../model/text/counts.js';
 import { formatDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { Bottleneck, QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
 import { formatStarvation } from '../../protocol/text/queues.js';
@@ -53,7 +54,7 @@ export function computeFailingQueueAlerts(replica: Replica, query: AlertQuery): 
       retrying === 0
         ? ''
         : `, and ${pluralize(retrying, 'task is', 'tasks are')} waiting for a retry`;
-    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}.${deployment} See the errors with: quorate failures --queue ${name}`;
+    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}.${deployment} See the errors with: ${shell`quorate failures --queue ${name}`}`;
     const about = `failures?queue=${encodeURIComponent(name)}`;
     return { ...createAlert('queueFailing', name, text, about), facts: { isDown: true } };
   });
@@ -72,7 +73,7 @@ export function computeUndoAlerts(query: AlertQuery): Alert[] {
   const queues = [...state.finished.outstandingUndos].filter(([name]) => inScope(scope, name));
   queues.sort(([a], [b]) => (a < b ? -1 : 1));
   const alerts = queues.slice(0, maxNamed).map(([name, tasks]) => {
-    const text = `In queue ${name}, ${pluralize(tasks, 'task has', 'tasks have')} ended without being undone, so a refund may be owed. Find out why with: quorate tasks --undo outstanding --queue ${name}`;
+    const text = `In queue ${name}, ${pluralize(tasks, 'task has', 'tasks have')} ended without being undone, so a refund may be owed. Find out why with: ${shell`quorate tasks --undo outstanding --queue ${name}`}`;
     const about = `tasks?undo=outstanding&queue=${encodeURIComponent(name)}`;
     return createAlert('undoOutstanding', name, text, about);
   });
@@ -204,7 +205,7 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
     others === 0
       ? 'is held back'
       : `and ${pluralize(others, 'other group', 'other groups')} are held back`;
-  return ` Group ${JSON.stringify(group.name)} ${who}. See the blocking tasks with: quorate queues ${name} --groups`;
+  return ` Group ${JSON.stringify(group.name)} ${who}. See the blocking tasks with: ${shell`quorate queues ${name} --groups`}`;
 }
 
 /**
@@ -232,7 +233,7 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
   const areMostFailing = 2 * failing > sampled;
   if (!areMostFailing) return '';
 
-  return ` ${nameBlockers(failing, sampled)} failing. See the errors with: quorate failures --queue ${name}.`;
+  return ` ${nameBlockers(failing, sampled)} failing. See the errors with: ${shell`quorate failures --queue ${name}`}.`;
 }
 
 function nameBlockers(failing: number, sampled: number): string {

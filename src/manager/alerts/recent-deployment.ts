@@ -8,6 +8,7 @@ import { inScope, type Scope } from '../../model/access/scope.js';
 import { getLatest } from '../../model/deployment.js';
 import { getVersion, type Service } from '../../model/service.js';
 import { formatDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { FailingQueue } from '../shared/queues/recorder.js';
 
@@ -34,7 +35,7 @@ export function describeRecentDeployment(
   const ageMs = nowMs - getVersion(service).createdAt;
   const { update, rollback } = describeUpdate(state, service);
   // The extra hour keeps the command right for somebody who reads the message later.
-  const retry = `quorate retry --state failed --queue ${name} --since ${Math.ceil(ageMs / 3_600_000) + 1}h`;
+  const retry = shell`quorate retry --state failed --queue ${name} --since ${Math.ceil(ageMs / 3_600_000) + 1}h`;
   return ` ${update} changed the queue's workers ${formatDuration(ageMs)} ago. If that is the cause, run ${rollback}, and then ${retry}.`;
 }
 
@@ -58,8 +59,8 @@ function describeUpdate({ deployments }: ClusterState, { id, version, applicatio
       ? `Deployment ${deployment.number} of ${application}`
       : `Version ${version} of service ${id}`,
     rollback:
-      isLatest && deployment?.state !== 'failed'
-        ? `quorate applications rollback ${application}`
-        : `quorate services rollback ${id}`,
+      isLatest && application !== undefined && deployment?.state !== 'failed'
+        ? shell`quorate applications rollback ${application}`
+        : shell`quorate services rollback ${id}`,
   };
 }

@@ -19,6 +19,7 @@ import { queueOf } from '../../model/queue.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../model/service.js';
 import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-volumes.js';
 import { summarizeError } from '../../model/tasks/error-text.js';
+import { shell } from '../../model/text/shell.js';
 import type { WallTime } from '../../model/time.js';
 import type { Replica } from '../replica/replica.js';
 import type { ServiceStatus } from '../summaries/services.js';
@@ -92,7 +93,7 @@ function findRolloutTrouble(
   if (held)
     return {
       code: 'serviceBlocked',
-      detail: `, and its update is waiting: see quorate services ${id}.`,
+      detail: shell`, and its update is waiting: see quorate services ${id}.`,
     };
 
   const { failure } = rollout;
@@ -114,7 +115,7 @@ function findRolloutTrouble(
 function findShortage({ id, state, counts, version, cause }: DiagnosedService): Finding | null {
   const degraded = (why: string): Finding => ({
     code: 'serviceDegraded',
-    detail: `${why}: see quorate services ${id}.`,
+    detail: `${why}: see ${shell`quorate services ${id}`}.`,
   });
 
   if (cause === 'notRepaired') return degraded(`, and version ${version} has not repaired it yet`);
@@ -140,7 +141,7 @@ export function computeMemoryAlerts({ leadership }: Replica, query: AlertQuery):
     if (!task || !used || !inScope(scope, queueOf(task))) continue;
 
     const service = task.options.serviceId as string;
-    const text = `Instance ${id} uses ${used.memoryMiB} of its ${task.options.resources.memoryMiB} MiB of memory, and will be killed if it needs more. Look for a leak, or raise the limit: see quorate services ${service}.`;
+    const text = `Instance ${id} uses ${used.memoryMiB} of its ${task.options.resources.memoryMiB} MiB of memory, and will be killed if it needs more. Look for a leak, or raise the limit: see ${shell`quorate services ${service}`}.`;
     byService.set(service, createAlert('serviceMemoryHigh', service, text, `services/${service}`));
     if (byService.size === maxNamed) break;
   }

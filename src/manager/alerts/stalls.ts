@@ -4,6 +4,7 @@ import { createAlert, type DetailedAlert } from '../../model/alert.js';
 import type { Task } from '../../model/task.js';
 import { isStuck } from '../../model/tasks/attempts.js';
 import { formatDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import type { ClusterTime } from '../../model/time.js';
 import { type Stall, usesRoom } from '../leadership/queues/stalls.js';
 import type { Replica } from '../replica/replica.js';
@@ -55,7 +56,7 @@ function describeStall(
   const shouldHaveEnded = isStuck(oldest) || oldest.options.timeout > 0;
   const advice = shouldHaveEnded
     ? 'That task has ignored its timeout or a request to stop, so restart its worker.'
-    : `If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
+    : shell`If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
   return `${summary} ${culprit} ${advice}`;
 }
 

@@ -13,6 +13,7 @@ import { type Alert, createAlert } from '../../model/alert.js';
 import { getDumpCommands } from '../../model/backups/volumes.js';
 import { formatBytes } from '../../model/text/bytes.js';
 import { formatDuration } from '../../model/text/durations.js';
+import { shell } from '../../model/text/shell.js';
 import { must } from '../../model/util/invariant.js';
 import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import type { Replica } from '../replica/replica.js';
@@ -100,7 +101,7 @@ function findShrunkAlert(replica: Replica, name: string): Alert | null {
   return createAlert(
     'volumeBackupShrunk',
     name,
-    `The data in the backups of volume ${name} has shrunk to less than a tenth. The last backup takes ${formatBytes(last.bytes)} in the store, but the backup ${backupId} takes ${formatBytes(bytes)}, and will be kept at least until ${new Date(expiresAt).toISOString()}. If data was lost, run quorate volumes restore ${name} --backup ${backupId}. If the volume is emptied on purpose, add mayShrink: true to its backup.`,
+    `The data in the backups of volume ${name} has shrunk to less than a tenth. The last backup takes ${formatBytes(last.bytes)} in the store, but the backup ${backupId} takes ${formatBytes(bytes)}, and will be kept at least until ${new Date(expiresAt).toISOString()}. If data was lost, run ${shell`quorate volumes restore ${name} --backup ${backupId}`}. If the volume is emptied on purpose, add mayShrink: true to its backup.`,
     'services',
   );
 }

@@ -11,6 +11,7 @@
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
+import { shell } from '../../model/text/shell.js';
 import type { ErrorCode } from '../../protocol/errors.js';
 import {
   type AddressBook,
@@ -374,7 +375,7 @@ function checkQuorum(
     const advice =
       learner === undefined
         ? 'Add another manager and promote it first'
-        : `Let another manager vote first: quorate managers promote ${learner.name}`;
+        : shell`Let another manager vote first: quorate managers promote ${learner.name}`;
     return rejected('quorumAtRisk', `${prefix}: it is the only voter. ${advice}`);
   }
 

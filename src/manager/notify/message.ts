@@ -1,6 +1,8 @@
 /* What a message says, before it is put into the format of a receiver. */
+
 import { type Alert, getRunbookPath } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
+import { shell } from '../../model/text/shell.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import {
   getAnnounced,
@@ -62,13 +64,13 @@ export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): M
 }
 
 /**
- * People paste the command into a shell, so a subject with special characters is not put into it.
+ * A chat may change quotes and backticks, so a subject that would need quotes is left out.
  */
 export function getNextCommand({ code, subject }: Pick<Alert, 'code' | 'subject'>): string {
   const { next } = ALERT_KINDS[code];
-  if (!next.includes('SUBJECT')) return `quorate ${next}`;
+  if (!next.includes('SUBJECT')) return shell`quorate ${next.split(' ')}`;
   const isPlain = subject !== null && /^\w[\w.:/-]*$/.test(subject);
-  return isPlain ? `quorate ${next.replace('SUBJECT', subject)}` : 'quorate status';
+  return isPlain ? shell`quorate ${next.replace('SUBJECT', subject).split(' ')}` : 'quorate status';
 }
 
 /** The test is sent as a problem that is already over, so that it opens no incident. */

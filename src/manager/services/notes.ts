@@ -18,6 +18,7 @@ import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../mode
 import { isWildcardAddress } from '../../model/services/addresses.js';
 import { withOptions } from '../../model/tasks/spec.js';
 import { formatNames } from '../../model/text/counts.js';
+import { shell } from '../../model/text/shell.js';
 import type { Replica } from '../replica/replica.js';
 import type { ParsedService } from './definition.js';
 import type { Change } from './diff.js';
@@ -84,10 +85,10 @@ export function describeTag(service: Service): Remarks['notes'] {
   if (run.pull !== 'always' && localImages === undefined) return [];
 
   // A restart skips the migration unless it is asked for, and the new image may need that migration.
-  const flag = template.beforeRollout === undefined ? '' : ' --migrate';
+  const words = template.beforeRollout === undefined ? [service.id] : [service.id, '--migrate'];
   const remedy =
     run.pull === 'always'
-      ? `quorate services restart ${service.id}${flag} pulls and deploys it`
+      ? shell`quorate services restart ${words} pulls and deploys it`
       : 'to deploy a new build, give it a new tag';
   const text = `apply has not checked whether the tag of ${run.image} has moved: ${remedy}`;
   return [{ code: 'tagNotChecked', text }];

@@ -13,6 +13,7 @@ import {
   toSecretName,
 } from '../../model/secret.js';
 import { getVersion, type Service } from '../../model/service.js';
+import { shell } from '../../model/text/shell.js';
 
 const formatNames = (ids: readonly string[]): string => ids.map(toSecretName).join(', ');
 
@@ -27,7 +28,7 @@ export const diffPins = (before: SecretPins = {}, after: SecretPins = {}) =>
 
 export function listSecretWarnings(state: ClusterState, service: Service) {
   const ids = service.isRemoving ? [] : listOutdatedSecrets(state, getVersion(service));
-  const text = `it does not have the current value of ${formatNames(ids)}: apply its file, or run quorate services restart ${service.id}`;
+  const text = `it does not have the current value of ${formatNames(ids)}: apply its file, or run ${shell`quorate services restart ${service.id}`}`;
   return ids.length === 0 ? [] : [{ code: 'secretOutdated' as const, text }];
 }
 
@@ -74,10 +75,11 @@ function adviseOnNewValues(
   isRolledBack: boolean,
 ): string[] {
   const reverts = changed.map(
-    (id) => `quorate secrets revert ${toSecretArguments(id)} --to ${oldPins?.[id]}`,
+    (id) =>
+      shell`quorate secrets revert ${toSecretArguments(id)} --to ${oldPins?.[id] ?? 'VERSION'}`,
   );
-  const sets = changed.map((id) => `quorate secrets set ${toSecretArguments(id)}`);
-  const restart = `quorate services restart ${serviceId}`;
+  const sets = changed.map((id) => shell`quorate secrets set ${toSecretArguments(id)}`);
+  const restart = shell`quorate services restart ${serviceId}`;
 
   const cause = `This version had a new value of ${formatNames(changed)}`;
   const ifRevoked = `If the new value is right and the old value is revoked, run: ${restart}`;

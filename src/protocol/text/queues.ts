@@ -18,5 +18,5 @@ export function formatStarvation(starvedBy: StarvedBy): string {
     runningElsewhere === undefined
       ? ''
       : ` That queue also runs ${pluralize(runningElsewhere, 'task')} elsewhere, and a limit would slow that work too. If that is too costly, add a worker that runs only the waiting tasks.`;
-  return `${cause}${price} To keep room free once those tasks end, limit that queue: quorate queues set ${queue} --concurrency ${advisedConcurrency}`;
+  return `${cause}${price} To keep room free once those tasks end, limit that queue: ${shell`quorate queues set ${queue} --concurrency ${advisedConcurrency}`}`;
 }

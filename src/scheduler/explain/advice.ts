@@ -18,6 +18,7 @@ import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.js';
 import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
 import { NO_DEVICES, type Task } from '../../model/task.js';
 import { isJob } from '../../model/tasks/kind.js';
+import { shell } from '../../model/text/shell.js';
 import { findGrants } from '../../model/worker-features.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import { formatResume } from '../../protocol/text/queues.js';
@@ -102,7 +103,9 @@ export function adviseOnPriority(
   // With no priority to beat, this is -Infinity, and there is no advice.
   const needed = Math.max(...prioritiesToBeat) + 1;
   if (needed <= priority || needed > MAX_PRIORITY) return [];
-  return [`Put it before the other pending tasks: quorate update ${task.id} --priority ${needed}.`];
+  return [
+    shell`Put it before the other pending tasks: quorate update ${task.id} --priority ${needed}.`,
+  ];
 }
 
 function adviseOnWaits(
@@ -118,7 +121,7 @@ function adviseOnWaits(
   if (paused.has(toClusterPause(queue))) help.push('Let tasks start again: quorate resume.');
   for (const name of [queue, task.schedulingClass.queueEntry.settings.limitedBy]) {
     if (name !== null && paused.has(name))
-      help.push(`Let tasks of ${name} start again: quorate queues resume ${name}.`);
+      help.push(`Let tasks of ${name} start again: ${shell`quorate queues resume ${name}`}.`);
   }
   if (isInPausedGroup(task))
     help.push(`Let the tasks of its group start again: ${formatResume(queue, task.own.group)}`);
@@ -126,11 +129,11 @@ function adviseOnWaits(
   const owner = cause.queue?.name ?? queue;
   if (cause.ahead) help.push(`Wait for task ${cause.ahead}, or cancel it.`);
   else if (cause.limit === 'postponed' || cause.limit === 'groupPostponed')
-    help.push(`Wait, or end the postponement now: quorate queues resume ${owner}.`);
+    help.push(shell`Wait, or end the postponement now: quorate queues resume ${owner}.`);
   else if (cause.limit === 'handlerConcurrency')
     help.push("Raise the handler's concurrency in the code of its workers, or start more workers.");
   else if (cause.limit)
-    help.push(`Wait, or change ${cause.limit} with quorate queues set ${owner}.`);
+    help.push(`Wait, or change ${cause.limit} with ${shell`quorate queues set ${owner}`}.`);
   if (cause.reason === 'limit' && findSpentQuota(task, nowMs) !== null)
     help.push(SPENT_QUOTA_ADVICE);
   return help;

@@ -17,6 +17,7 @@ import {
 import { partsOf } from '../../model/access/scope.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/task.js';
+import { shell } from '../../model/text/shell.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { ExplainContext } from './context.js';
 
@@ -57,7 +58,7 @@ export function explainChain(
       sentences.push(
         `Task ${node.id} will end at ${time(node.graceUntil)} unless ${id} is retried.`,
       );
-      return toExplanation([`Retry the dependency: quorate retry ${id}.`]);
+      return toExplanation([shell`Retry the dependency: quorate retry ${id}.`]);
     }
 
     const id = skipEarlyEnds(state, findNext(state, node));

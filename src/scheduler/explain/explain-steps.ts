@@ -45,7 +45,7 @@ export function describeUndo(task: Task): string[] {
   const { id, status } = task;
   if (status.undoReason === null || status.closing !== null) return [];
 
-  const advice = `To end the task without undoing its work: quorate cancel --force ${id}.`;
+  const advice = shell`To end the task without undoing its work: quorate cancel --force ${id}.`;
   if (hasUndoBegun(task)) return [`It is being undone. ${advice}`];
   const cause = status.cancelRequested ? 'was cancelled' : 'has missed its deadline';
   return [`It ${cause}, and its handler is still running to undo its work. ${advice}`];
@@ -71,9 +71,9 @@ export function explainSuspension(
     const words = name.startsWith('-') ? [task.id, '--', name] : [task.id, name];
     if (kind === 'wait') return shell`Send the signal: quorate signal ${words}`;
     if (kind === 'children')
-      return `See what its children wait for: quorate explain ${workflowId}.`;
+      return shell`See what its children wait for: quorate explain ${workflowId ?? task.id}.`;
     if (kind === 'sleep') return shell`Wait, or end the sleep: quorate wake ${words}`;
-    return `Wait, or try step ${JSON.stringify(name)} again now: quorate retry ${task.id}.`;
+    return `Wait, or try step ${JSON.stringify(name)} again now: ${shell`quorate retry ${task.id}`}.`;
   };
 
   return {
@@ -87,8 +87,8 @@ function explainClosing(task: Task, waitsFor: string[]) {
   return {
     summary: `It will finish as ${task.status.closing?.state} when its cancelled children have stopped.`,
     unblock: [
-      ...waitsFor.map((id) => `See what its children wait for: quorate explain ${id}.`),
-      `Finish it without waiting for them: quorate cancel --force ${task.id}.`,
+      ...waitsFor.map((id) => shell`See what its children wait for: quorate explain ${id}.`),
+      shell`Finish it without waiting for them: quorate cancel --force ${task.id}.`,
     ],
     waitsFor,
   };

@@ -13,6 +13,7 @@ import { nextDeadline } from '../../cluster/state/tasks/deadlines.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { handlerOf, type Task } from '../../model/task.js';
 import { getShownLimit } from '../../model/tasks/attempts.js';
+import { shell } from '../../model/text/shell.js';
 import type { ExplainContext } from './context.js';
 import { formatDevices } from './filters.js';
 import { formatStartHolder } from './start-holder.js';
@@ -143,8 +144,8 @@ function describeLimit(
     return `The concurrency of the handler ${handlerOf(task.run)} on each worker holds it back.`;
   if (limit === 'groupPostponed')
     return `A handler has postponed its group ${task.own.group}${end}.`;
-  if (limit === 'halted')
-    return `Its ${describeGroup(task)} is halted, because task ${ahead} has failed. Run quorate retry ${ahead}, or continue without it: quorate queues resume ${queueOf(task)} --after ${ahead}.`;
+  if (limit === 'halted' && ahead !== null)
+    return `Its ${describeGroup(task)} is halted, because task ${ahead} has failed. Run ${shell`quorate retry ${ahead}`}, or continue without it: ${shell`quorate queues resume ${queueOf(task)} --after ${ahead}`}.`;
   if (limit === 'ordered') {
     const predecessor = ahead === null ? 'another task' : `task ${ahead}`;
     return `Its ${describeGroup(task)} runs in order, and ${predecessor} must finish first.`;

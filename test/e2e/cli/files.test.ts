@@ -123,3 +123,47 @@ t.test('the command from init has the directory as one word', async (t) => {
   const words = paste(/quorate manager .*/.exec(stdout)?.[0] ?? 'false', "printf '%s\\n'");
   t.equal(words, `manager\n--data-dir\n${directory}\n`);
 });
+
+t.test('the commands from restore and salvage have each path as one word', async (t) => {
+  const at = (name: string): string => join(folder, `${name} it's $(my) data`);
+  const pasteWords = (output: string, pattern: RegExp): string[] =>
+    paste(pattern.exec(output)?.[0] ?? 'false', "printf '%s\\n'")
+      .trimEnd()
+      .split('\n');
+  const run = async (...args: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await cli(t, args, { managers });
+    t.equal(code, 0, stderr);
+    return stdout + stderr;
+  };
+
+  const lost = await TestCluster.start(t, { managers: 1, workers: [] });
+  const backup = join(folder, 'state.backup');
+  t.match(await lost.cli('backup', backup), { code: 0 });
+  await lost.stop();
+
+  const flags = ['--name', 'm1', '--yes'];
+  const toStart = (directory: string) => [
+    'manager',
+    '--data-dir',
+    directory,
+    '--name',
+    'm1',
+    '--listen',
+    'HOST:PORT',
+  ];
+  const copied = await run('restore', backup, '--data-dir', at('copy'), ...flags);
+  t.same(pasteWords(copied, /quorate manager .*/), toStart(at('copy')));
+
+  const replaced = await run('restore', backup, '--data-dir', at('new'), '--take-over', ...flags);
+  t.same(pasteWords(replaced, /quorate manager .*/), toStart(at('new')));
+
+  const salvaged = await run(
+    'recover',
+    '--data-dir',
+    at('new'),
+    '--salvage-to',
+    at('saved'),
+    '--yes',
+  );
+  t.same(pasteWords(salvaged, /quorate manager .*/), ['manager', '--data-dir', at('saved')]);
+});

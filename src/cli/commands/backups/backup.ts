@@ -128,7 +128,7 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
   if (meant === null) return;
 
   throw new UsageError(
-    `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ${shell`./${word}`}`,
+    `unknown command '${word}'. Did you mean ${shell`quorate ${meant.split(' ')}`}? To write a backup to a file with that name, write ${shell`./${word}`}`,
   );
 }
 

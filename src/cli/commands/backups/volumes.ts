@@ -3,6 +3,7 @@ import type { Command } from 'commander';
 import { findKey } from '../../../backups/keys.js';
 import type { Client } from '../../../client/client.js';
 import { readGivenOrSavedKeys } from '../../../installer/recovery-keys.js';
+import { shell } from '../../../model/text/shell.js';
 import type { RestorePlan } from '../../../protocol/backups/volume-schemas.js';
 import { describeRestorePlan } from '../../../protocol/text/volumes.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
@@ -112,7 +113,7 @@ async function restore(client: Client, name: string, flags: RestoreFlags): Promi
   const following = new AbortController();
   const onTask = (taskId: string): void => {
     printStderr(
-      `The ${plan.isTest ? 'test' : 'restore'} continues even if this command ends. To stop it, run quorate cancel ${taskId}`,
+      `The ${plan.isTest ? 'test' : 'restore'} continues even if this command ends. To stop it, run ${shell`quorate cancel ${taskId}`}`,
     );
     // The restore does not depend on its log, which may be lost with a worker.
     printLog(

@@ -1,6 +1,7 @@
 /** Tells the user of `quorate run` where the task is running, or why it is still pending. */
 import type { Client } from '../../../client/client.js';
 import { getShownLimit } from '../../../model/tasks/attempts.js';
+import { shell } from '../../../model/text/shell.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { pause, systemClock } from '../../../shared/clock.js';
 import { formatErrorLine } from '../../../terminal/text.js';
@@ -43,7 +44,7 @@ export async function printStates(
 }
 
 const formatPending = (taskId: string): string =>
-  `${taskId} pending; 'quorate explain ${taskId}' shows why`;
+  `${taskId} pending; '${shell`quorate explain ${taskId}`}' shows why`;
 
 /** Describes a requirement of the task that no worker meets. Null if none is known. */
 async function findUnmetRequirement(

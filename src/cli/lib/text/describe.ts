@@ -8,6 +8,7 @@ import { formatErrorChain } from '../../../model/tasks/error-text.js';
 import { describePayload } from '../../../model/tasks/payload.js';
 import { formatPreemptor } from '../../../model/tasks/preemption.js';
 import { pluralize } from '../../../model/text/counts.js';
+import { shell } from '../../../model/text/shell.js';
 import type { WallTime } from '../../../model/time.js';
 import { stringifyJson } from '../../../model/util/json-numbers.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
@@ -129,7 +130,7 @@ export function formatTaskDetail(
   const { result } = task;
   if (result !== null && result.output !== '') {
     const title = result.outputTruncated
-      ? `output (the last of it; 'quorate logs ${task.id}' may have more):`
+      ? shell`output (the last of it; 'quorate logs ${task.id}' may have more):`
       : 'output:';
     parts.push(`${title}\n${result.output.replace(/\n$/, '')}`);
   }

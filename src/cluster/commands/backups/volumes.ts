@@ -48,6 +48,7 @@ import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
 import type { StoredOptions } from '../../../model/task.js';
 import { createSpec, withOptions } from '../../../model/tasks/spec.js';
+import { shell } from '../../../model/text/shell.js';
 import { MAX_VOLUMES } from '../../../model/volume.js';
 import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
 import { getVolumeClaims } from '../../queries/deployments/applications.js';
@@ -280,7 +281,7 @@ function beginTest(
   if (record.test !== undefined)
     return conflict(
       id,
-      `another test of its restore is running: wait for that, or run quorate cancel ${record.test.taskId}`,
+      shell`another test of its restore is running: wait for that, or run quorate cancel ${record.test.taskId}`,
     );
 
   const taskId = addBackupTask(context, 'test', id, {

@@ -21,6 +21,7 @@ import {
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import { listSecretIds } from '../../../model/secret.js';
 import { isSingleWriter, MAX_SERVICES } from '../../../model/service.js';
+import { shell } from '../../../model/text/shell.js';
 import { listServiceVolumes } from '../../queries/deployments/applications.js';
 import { findLiveService } from '../../queries/deployments/deployments.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
@@ -181,7 +182,7 @@ function checkRollback(
     if (deleted !== undefined)
       return conflict(
         application,
-        `service ${id} used volume ${deleted}, which does not exist: to start with an empty one, run quorate volumes create ${deleted} NODE`,
+        `service ${id} used volume ${deleted}, which does not exist: to start with an empty one, run ${shell`quorate volumes create ${deleted} NODE`}`,
       );
 
     const rejection =

@@ -8,6 +8,7 @@ import {
   type Service,
   type ServiceVersion,
 } from '../../../model/service.js';
+import { shell } from '../../../model/text/shell.js';
 import { volumesOf } from '../../../model/volume.js';
 import { getServingPins, pinSecrets } from '../../queries/services/secrets.js';
 import { isSame, runsTheSame } from '../../queries/services/services.js';
@@ -138,7 +139,7 @@ function rollbackService(
   if (deleted !== undefined)
     return conflict(
       id,
-      `version ${target.number} uses volume ${deleted.name}, which does not exist: to start with an empty one, run quorate volumes create ${deleted.name} NODE`,
+      `version ${target.number} uses volume ${deleted.name}, which does not exist: to start with an empty one, run ${shell`quorate volumes create ${deleted.name} NODE`}`,
     );
   const unset = checkSecrets(state, listSecretIds(target.template.task));
   if (unset !== null) return unset;

@@ -14,6 +14,7 @@
 import type { TaskId } from '../../../model/ids.js';
 import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
 import type { Task } from '../../../model/task.js';
+import { shell } from '../../../model/text/shell.js';
 import { hasRule } from '../../../model/versions.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.js';
 import { findRetryObstacle, isPastDeadline, listReopenedChildren } from './manual-retry.js';
@@ -93,7 +94,7 @@ function hasDiscardedWork(parent: Task, workflow: Task): boolean {
 /** The reason for leaving a child out, followed by advice. `ancestorId` may be kept secret. */
 export function describeGivenUp(childId: TaskId, ancestorId: TaskId | null): string {
   const ancestor = ancestorId === null ? 'one of its ancestors' : `its ancestor ${ancestorId}`;
-  return `${ancestor} no longer waits for it, and may have undone or replaced its work, so a bulk retry leaves it out. To run it anyway: quorate retry ${childId}`;
+  return `${ancestor} no longer waits for it, and may have undone or replaced its work, so a bulk retry leaves it out. To run it anyway: ${shell`quorate retry ${childId}`}`;
 }
 
 /** Whether the parent waits for these children now, or would wait after a plain retry. */

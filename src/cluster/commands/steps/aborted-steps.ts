@@ -17,6 +17,7 @@ import { ABORTED_STEPS_FLAG } from '../../../model/steps/history.js';
 import type { HistoryHeader } from '../../../model/steps/stored-history.js';
 import type { Task } from '../../../model/task.js';
 import { formatFirst } from '../../../model/text/counts.js';
+import { shell } from '../../../model/text/shell.js';
 import type { Reader } from '../../queries/workflows/workflows.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
 import { changeHeader, headerOf, putEntry, readEntry } from '../../state/steps/records.js';
@@ -97,7 +98,8 @@ export function describeAbortedSteps(
   const names = formatFirst(steps, MAX_NAMED_STEPS, ({ name }) => JSON.stringify(name));
   const noun = steps.length === 1 ? 'step' : 'steps';
   const owner = ownerId === retriedId ? '' : ` of its child ${ownerId}`;
-  const command = `quorate retry ${ABORTED_STEPS_FLAG}`;
+  const retry = (choice: string): string =>
+    shell`quorate retry ${ABORTED_STEPS_FLAG} ${choice} ${retriedId}`;
 
-  return `the ${noun} ${names}${owner} returned after the cancel had aborted the signal, and may have done only part of the work. To run the ${noun} again: ${command} repeat ${retriedId}. To continue with what was returned: ${command} keep ${retriedId}. In the SDK, the option is abortedSteps`;
+  return `the ${noun} ${names}${owner} returned after the cancel had aborted the signal, and may have done only part of the work. To run the ${noun} again: ${retry('repeat')}. To continue with what was returned: ${retry('keep')}. In the SDK, the option is abortedSteps`;
 }

@@ -4,6 +4,7 @@
  * that names the task continues it.
  */
 import type { Task } from '../../../model/task.js';
+import { shell } from '../../../model/text/shell.js';
 import { hasRule, type Versioned } from '../../../model/versions.js';
 
 /** Whether a forced cancel has skipped the undos of this finished task. */
@@ -17,7 +18,7 @@ export const needsOwnRetry = (state: Versioned, task: Task): boolean =>
   wasForced(task) && hasRule(state, 'forcedCancelsStay');
 
 export const adviseAfterForce = ({ id }: Task): string =>
-  `To undo it: quorate cancel ${id}. To continue it: quorate retry ${id}`;
+  shell`To undo it: quorate cancel ${id}. To continue it: quorate retry ${id}`;
 
 export const describeForcedChild = (child: Task): string =>
   `its child ${child.id} was cancelled by force. ${adviseAfterForce(child)}`;

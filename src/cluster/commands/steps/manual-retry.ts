@@ -33,6 +33,7 @@ import type { AbortedStepsChoice, HistoryEntry } from '../../../model/steps/hist
 import type { HistoryHeader } from '../../../model/steps/stored-history.js';
 import { awaitsRepair, hasIrreversibleWork, hasUndoBegun } from '../../../model/steps/undo.js';
 import type { Task } from '../../../model/task.js';
+import { shell } from '../../../model/text/shell.js';
 import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/steps/history.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.js';
@@ -134,7 +135,7 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
 
   const mayBeReplayed = result?.nonRetryable === true && !awaitsRepair(header, result);
   const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
-  const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
+  const advice = shell`To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 
   if (header.undo?.phase === 'done' && hasIrreversibleWork(task))
     return `the steps after its irreversible step have been undone. ${advice}`;

@@ -16,6 +16,7 @@ import type { AbortedStepsChoice } from '../../../model/steps/history.js';
 import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
 import { RECORD_LOST, type Task, type TaskSpec } from '../../../model/task.js';
 import { withStatus } from '../../../model/tasks/spec.js';
+import { shell } from '../../../model/text/shell.js';
 import { hasRule } from '../../../model/versions.js';
 import { dependencyId } from '../../../model/workflow.js';
 import { listOpenChildren } from '../../queries/steps/history.js';
@@ -95,7 +96,7 @@ export function checkTaskItself(
     return rejected(id, 'its children are still being cancelled: wait for their end');
 
   if (fresh && getUndoState(finished) === 'outstanding') {
-    const command = `quorate ${hasUndoBegun(finished) ? 'retry' : 'cancel'} ${id}`;
+    const command = shell`quorate ${hasUndoBegun(finished) ? 'retry' : 'cancel'} ${id}`;
     return rejected(
       id,
       `it would forget the steps that must still be undone. First run: ${command}`,

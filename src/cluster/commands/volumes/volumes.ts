@@ -14,6 +14,7 @@
 import type { Restrictions } from '../../../model/access/permissions.js';
 import { canSee, inScope, scopeOf, toScope } from '../../../model/access/scope.js';
 import type { CommandOf, Outcome } from '../../../model/command.js';
+import { shell } from '../../../model/text/shell.js';
 import { generationOf, MAX_VOLUMES, type Volume } from '../../../model/volume.js';
 import {
   describeForeign,
@@ -42,7 +43,8 @@ export const conflict = (name: string, reason: string): Outcome => ({
 export function checkNoRestore({ volumes }: ClusterState, name: string): Outcome | null {
   const taskId = volumes.findRestoreTask(name);
   return (
-    taskId && conflict(name, `it is being restored: wait for that, or run quorate cancel ${taskId}`)
+    taskId &&
+    conflict(name, shell`it is being restored: wait for that, or run quorate cancel ${taskId}`)
   );
 }
 

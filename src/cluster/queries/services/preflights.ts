@@ -24,6 +24,7 @@ import {
   stopsFirst,
   toInstanceSpec,
 } from '../../../model/service.js';
+import { shell } from '../../../model/text/shell.js';
 import { canPlace } from '../../state/nodes/placement.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import {
@@ -235,7 +236,7 @@ export function describePreflight(state: ClusterState, service: Service): string
   const reason = service.failures.find(({ instanceId }) => instanceId === awaited.taskId)?.reason;
   const detail =
     status?.state === 'pending'
-      ? `quorate explain ${awaited.taskId}`
+      ? shell`quorate explain ${awaited.taskId}`
       : (status?.progress?.message ?? reason);
   const summary = `version ${service.version} waits for its preflight on node ${awaited.nodeId}`;
   return detail ? `${summary}: ${detail}` : summary;

@@ -10,6 +10,7 @@
  */
 
 import { getVersion, needsMigration, type Service } from '../../../model/service.js';
+import { shell } from '../../../model/text/shell.js';
 import type { ClusterState, TaskEntry } from '../../state/state.js';
 import { findLiveService, findPlan, isAboutToReturn } from '../deployments/deployments.js';
 import { findUnresolved } from './addresses.js';
@@ -211,8 +212,9 @@ export function describeRolloutGate(state: ClusterState, service: Service): stri
   if (task !== null) {
     const whose = task.id === gate.taskId ? 'its' : 'an earlier';
     const advice = task.status.state === 'pending' ? 'explain' : 'logs';
-    const wayOut = task.id === gate.taskId ? '' : `. If it hangs, run quorate cancel ${task.id}`;
-    return `${waits} ${whose} beforeRollout task, which is ${task.status.state}: quorate ${advice} ${task.id}${wayOut}`;
+    const wayOut =
+      task.id === gate.taskId ? '' : shell`. If it hangs, run quorate cancel ${task.id}`;
+    return `${waits} ${whose} beforeRollout task, which is ${task.status.state}: ${shell`quorate ${advice} ${task.id}`}${wayOut}`;
   }
 
   if (gate.taskId !== null)

@@ -13,6 +13,7 @@ import { clusterDigest } from '../../../client/access/fetch-ca.js';
 import type { Role, Token } from '../../../model/access/credentials.js';
 import type { RequiredRole } from '../../../model/access/permissions.js';
 import type { NodeId } from '../../../model/ids.js';
+import { shell } from '../../../model/text/shell.js';
 import { PROXY_HINT, QuorateError, TOKEN_HINT } from '../../../protocol/errors.js';
 import { hasRoleOrGrant, type Route } from '../../../protocol/routes/route.js';
 import { routes } from '../../../protocol/routes.js';
@@ -304,7 +305,7 @@ function invalidToken(id: string, role: Role): QuorateError {
   const hint =
     role === 'admin'
       ? 'Ask another admin for a new one (quorate tokens create). If there is none, run quorate tokens reset --data-dir DIR on the machine of the leader'
-      : `Ask an admin for a new one: quorate tokens create NAME --role ${role}`;
+      : shell`Ask an admin for a new one: quorate tokens create NAME --role ${role}`;
   return new QuorateError(
     'tokenInvalid',
     `token ${id} is not valid: it was revoked, or has expired. ${hint}`,

@@ -10,6 +10,7 @@ import { type ClaimRejection, findOwningAgent } from '../../../cluster/commands/
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { WorkerCredential } from '../../../model/access/credentials.js';
 import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
+import { shell } from '../../../model/text/shell.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { Replica } from '../../replica/replica.js';
@@ -97,12 +98,12 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
   if (reason === 'otherToken')
     return new QuorateError(
       'nodeConflict',
-      `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes delete ${nodeId}`,
+      `node ${nodeId} joined with another token: use another name, or free this one with ${shell`quorate nodes delete ${nodeId}`}`,
     );
   if (reason === 'narrowerToken')
     return new QuorateError(
       'nodeConflict',
-      `node ${nodeId} has queues or labels that this token does not allow: use another name, or free this one with quorate nodes delete ${nodeId}`,
+      `node ${nodeId} has queues or labels that this token does not allow: use another name, or free this one with ${shell`quorate nodes delete ${nodeId}`}`,
     );
 
   // A connected worker must own its node's name, unless the worker is an admin. If the name has no

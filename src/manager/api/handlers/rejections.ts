@@ -11,6 +11,7 @@ import {
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
 } from '../../../model/steps/history.js';
+import { shell } from '../../../model/text/shell.js';
 import { type ErrorCode, fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import {
@@ -100,7 +101,7 @@ const REJECTIONS: {
   }),
   notSleeping: ({ code, taskId, name }) => ({
     code,
-    message: `task ${taskId} is not in a sleep named ${JSON.stringify(name)}: see what it waits for with quorate explain ${taskId}`,
+    message: `task ${taskId} is not in a sleep named ${JSON.stringify(name)}: see what it waits for with ${shell`quorate explain ${taskId}`}`,
   }),
   uniqueConflict: ({ code, taskId, key, holder }) => ({
     code,

@@ -18,6 +18,7 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import { inScope, scopeOf } from '../../../model/access/scope.js';
 import { toWallTime } from '../../../model/dates.js';
 import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
+import { shell } from '../../../model/text/shell.js';
 import { toLeftoverName, type Volume } from '../../../model/volume.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
@@ -123,7 +124,7 @@ function describeDeletion(
         `its files are still on node ${nodeId}, whose worker has not removed them yet`,
       );
     return unconfirmed(
-      `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead. To get the volume back from a backup, use quorate volumes restore ${volume.name} --node NODE`,
+      `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead. To get the volume back from a backup, use ${shell`quorate volumes restore ${volume.name} --node NODE`}`,
     );
   }
 

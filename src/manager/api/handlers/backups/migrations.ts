@@ -10,6 +10,7 @@ import type { BackupName } from '../../../../model/backups/store.js';
 import type { RestoreSource } from '../../../../model/backups/volumes.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { getVersion, type Service } from '../../../../model/service.js';
+import { shell } from '../../../../model/text/shell.js';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */
 export function describeMigrations(
@@ -59,6 +60,6 @@ function describeRemedy(service: Service): string {
 
   const canRestart = template.beforeRollout !== undefined;
   return canRestart
-    ? `run quorate services restart ${service.id} --migrate`
+    ? shell`run quorate services restart ${service.id} --migrate`
     : 'apply a new version of the service that has the migration';
 }

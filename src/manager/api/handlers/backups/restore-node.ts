@@ -16,6 +16,7 @@ import {
 } from '../../../../model/service.js';
 import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/task.js';
 import { withOptions } from '../../../../model/tasks/spec.js';
+import { shell } from '../../../../model/text/shell.js';
 import { isOwnWorker } from '../../../../model/worker-features.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -121,7 +122,7 @@ export function describeHeldApplications(
 function describeMountElsewhere(service: Service, nodeId: NodeId): string | null {
   const [dataNodeId] = getDataNodeIds(service, getVersion(service));
   if (dataNodeId === undefined || dataNodeId === nodeId) return null;
-  return `the directory of its writable mount is on node ${dataNodeId}. To give up the data in that directory, run quorate services delete ${service.id}, and apply its file again with --detach`;
+  return `the directory of its writable mount is on node ${dataNodeId}. To give up the data in that directory, run ${shell`quorate services delete ${service.id}`}, and apply its file again with --detach`;
 }
 
 /*

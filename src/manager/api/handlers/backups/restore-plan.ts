@@ -12,6 +12,7 @@ import { findCopy, isHome } from '../../../../cluster/queries/volumes.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import { inScope, scopeOf } from '../../../../model/access/scope.js';
 import type { NodeId } from '../../../../model/ids.js';
+import { shell } from '../../../../model/text/shell.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
@@ -111,5 +112,5 @@ export function listNodesWithOtherCopy(state: ClusterState, name: string): NodeE
 const describeOtherCopies = (state: ClusterState, name: string): string[] =>
   listNodesWithOtherCopy(state, name).map(
     ({ id }) =>
-      `node ${id} has a copy of ${name} that may be newer than any backup. To use that copy instead, run quorate volumes move ${name} ${id} --allow-outdated`,
+      `node ${id} has a copy of ${name} that may be newer than any backup. To use that copy instead, run ${shell`quorate volumes move ${name} ${id} --allow-outdated`}`,
   );

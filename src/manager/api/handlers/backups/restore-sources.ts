@@ -25,6 +25,7 @@ import {
   type VolumeContent,
 } from '../../../../model/backups/volumes.js';
 import type { NodeId } from '../../../../model/ids.js';
+import { shell } from '../../../../model/text/shell.js';
 import { must } from '../../../../model/util/invariant.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { listOrigins, storeNotSet } from '../../../backups/cluster-store.js';
@@ -232,7 +233,7 @@ function* describeSource(
 
   const larger = refs.find(({ id }) => id === source.collapse?.backupId);
   if (larger !== undefined)
-    yield `this backup of ${name} has less than a tenth of the data of the backup from ${formatDate(larger)}. To get that data instead, run quorate volumes restore ${name} --backup ${larger.id}`;
+    yield `this backup of ${name} has less than a tenth of the data of the backup from ${formatDate(larger)}. To get that data instead, run ${shell`quorate volumes restore ${name} --backup ${larger.id}`}`;
 
   if (source.hasRestoreChanged)
     yield `the restore command of ${name} has changed since this backup was made. The current command will be used, so make sure that it can load the older dump`;
@@ -277,7 +278,7 @@ function describeEarlierCluster(request: SourceRequest, name: string): string[] 
   if (ref === undefined) return [];
 
   return [
-    `the store has a backup of ${name} that another cluster, ${ref.source.clusterId}, made at ${formatDate(ref)}. To get that data, run quorate volumes restore ${name} --node ${request.nodeId} --backup ${ref.id}`,
+    `the store has a backup of ${name} that another cluster, ${ref.source.clusterId}, made at ${formatDate(ref)}. To get that data, run ${shell`quorate volumes restore ${name} --node ${request.nodeId} --backup ${ref.id}`}`,
   ];
 }
 
@@ -285,6 +286,6 @@ function describeUnusedBackup(request: SourceRequest, name: string): string[] {
   const [older] = selectOwnBackups(request, name);
   if (older === undefined) return [];
   return [
-    `the store still has a backup of ${name} from ${formatDate(older)}. To get that data instead of an empty volume, run quorate volumes restore ${name} --node ${request.nodeId} --backup ${older.id}. If that backup is a dump, first declare the volume's dump and restore commands again`,
+    `the store still has a backup of ${name} from ${formatDate(older)}. To get that data instead of an empty volume, run ${shell`quorate volumes restore ${name} --node ${request.nodeId} --backup ${older.id}`}. If that backup is a dump, first declare the volume's dump and restore commands again`,
   ];
 }

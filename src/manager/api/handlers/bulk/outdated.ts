@@ -11,6 +11,7 @@ import { replacesOthers, scopedKey } from '../../../../cluster/state/tasks/uniqu
 import type { TaskId } from '../../../../model/ids.js';
 import { schedulingQueueOf } from '../../../../model/queue.js';
 import type { Task } from '../../../../model/task.js';
+import { shell } from '../../../../model/text/shell.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { hasRule } from '../../../../model/versions.js';
 import { getEnding } from '../../../../model/workflow.js';
@@ -89,7 +90,7 @@ export class OutdatedTasks {
     const candidate = this.#candidates.get(id);
     const reason = candidate === undefined ? null : this.#findReason(candidate);
     if (reason === null) return null;
-    const message = `task ${id} cannot be retried: ${reason}, so a bulk retry leaves it out. To run it anyway: quorate retry ${id}`;
+    const message = `task ${id} cannot be retried: ${reason}, so a bulk retry leaves it out. To run it anyway: ${shell`quorate retry ${id}`}`;
     return { code: 'retryRejected', message };
   }
 

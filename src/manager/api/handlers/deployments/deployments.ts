@@ -13,6 +13,7 @@ import {
   isResumedRollback,
   listRollbackTargets,
 } from '../../../../model/deployment.js';
+import { shell } from '../../../../model/text/shell.js';
 import { must } from '../../../../model/util/invariant.js';
 import { workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -136,7 +137,7 @@ function chooseTarget(history: DeploymentHistory): number {
     const advice =
       target === undefined
         ? 'there is no earlier deployment to return to'
-        : `to go further back, run quorate applications rollback ${application} --to ${target}`;
+        : shell`to go further back, run quorate applications rollback ${application} --to ${target}`;
     throw conflict(
       application,
       `deployment ${number} has failed, and was already taken back: ${advice}`,

@@ -11,6 +11,7 @@ import { checkApplication } from '../../../../cluster/queries/deployments/applic
 import { inScope, scopeOf } from '../../../../model/access/scope.js';
 import type { NodeId } from '../../../../model/ids.js';
 import { getVersion, type Service } from '../../../../model/service.js';
+import { shell } from '../../../../model/text/shell.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { EXEC_LEASE_MS, EXEC_WAIT_MS } from '../../../../protocol/exec.js';
 import type { ExecProgress, ExecRequest, ExecResponse } from '../../../../protocol/schemas/exec.js';
@@ -264,6 +265,6 @@ function chooseInstance(replica: Replica, service: Service, wanted: string | und
   const subject = wanted ? `instance ${wanted}` : 'instance';
   throw new QuorateError(
     'execUnavailable',
-    `service ${service.id} has no running ${subject}: see quorate services ${service.id}`,
+    `service ${service.id} has no running ${subject}: see ${shell`quorate services ${service.id}`}`,
   );
 }

@@ -19,6 +19,7 @@ import type {
 } from '../../../../model/command.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import { FINISHED, type FullSpec, NO_RESULT } from '../../../../model/task.js';
+import { shell } from '../../../../model/text/shell.js';
 import { countTasks } from '../../../../model/workflow.js';
 import { type ErrorCode, fromProblem, QuorateError } from '../../../../protocol/errors.js';
 import type {
@@ -194,7 +195,7 @@ export function toResult(
     const ending = state === 'failed' ? 'has failed' : 'was cancelled';
     return toRejectedResult(id, {
       code: 'taskFinished',
-      detail: `task ${id} was submitted before and ${ending}: a submit does not run it again, quorate retry ${id} does`,
+      detail: `task ${id} was submitted before and ${ending}: a submit does not run it again, ${shell`quorate retry ${id}`} does`,
     });
   }
 

@@ -111,6 +111,10 @@ export function explainStoreError(
     return denied(
       `a lock rule of ${store} protects the object (${quoted}). The object can be deleted or replaced only when its lock has ended, so keep backups for longer than the rule locks them`,
     );
+  if (name === 'InvalidObjectState')
+    return misconfigured(
+      `${store} has moved the backup to an archive (${quoted}). Restore the object at the provider, and keep the bucket's lifecycle rules from archiving backups`,
+    );
 
   const request = action === 'abort' ? 'list and abort multipart uploads' : `${action} objects`;
   if (response.statusCode === 403 && isSkewed)

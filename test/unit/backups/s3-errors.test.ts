@@ -47,6 +47,7 @@ t.test("an error has the store's words, and advice that fits them", async (t) =>
     [401, 'Unauthorized', 'Unauthorized', /\(status 401 Unauthorized\)\. Check AWS_ACCESS_KEY_ID/],
     [403, 'ObjectLockedByBucketPolicy', 'The object is locked', /a lock rule/],
     [409, 'ObjectLockedByBucketPolicy', 'The object is locked', /a lock rule/],
+    [403, 'InvalidObjectState', 'Not valid for its storage class', /Restore the object/],
     [503, 'SlowDown', 'Reduce your rate', /status 503 SlowDown: Reduce your rate/],
     [403, 'AccessDenied', 'Access Denied', /Give the key that permission/],
     [403, 'AccessDenied', 'Access Denied', /Access Denied.*a clock is wrong/, 1_200_000],

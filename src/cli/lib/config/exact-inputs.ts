@@ -55,6 +55,8 @@ function toJsonText(value: unknown, node: unknown, yaml: YamlFile): string {
     return `{${fields.join()}}`;
   }
 
+  if (typeof value === 'bigint') return String(value);
+
   // The parser gives a bigint for every integer, so a number is a float.
   const isFloat = isScalar(node) && typeof node.value === 'number';
   return (isFloat ? toJsonFloat(node.source ?? '') : null) ?? stringifyJson(value);

@@ -92,6 +92,22 @@ t.test('a file that would exhaust the heap is refused before it is parsed', asyn
   }
 });
 
+t.test(
+  'so is a line of tasks with millions of values, and the next line is submitted',
+  async (t) => {
+    const path = join(folder, 'dense.jsonl');
+    const dense = `{"name": "echo", "input": [${'{},'.repeat(8_000_000)}1]}`;
+    writeFileSync(path, `${dense}\n{"id": "after-dense", "run": ["true"]}\n`);
+
+    const options = { managers, env: { NODE_OPTIONS: '--max-old-space-size=256' } };
+    t.match(await cli(t, ['submit', '--file', path], options), {
+      code: 1,
+      stdout: /after-dense/,
+      stderr: /line 1: it has too many values/,
+    });
+  },
+);
+
 t.test('the command from explain ends the wait, whatever its name', async (t) => {
   const names = ['approve $5 refund', '$(touch ran)', "--it's\tdone"];
   const options = { managers: `${managers.join(',')},`, token: env['QUORATE_TOKEN'] };

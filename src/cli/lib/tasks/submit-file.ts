@@ -2,6 +2,7 @@
 import { createReadStream, statSync } from 'node:fs';
 import { Readable } from 'node:stream';
 import { finished } from 'node:stream/promises';
+import { getHeapStatistics } from 'node:v8';
 import { v7 as uuidv7 } from 'uuid';
 import { expandTask, isFields } from '../../../client/short-forms.js';
 import { HIDDEN } from '../../../model/access/credentials.js';
@@ -23,6 +24,10 @@ export type IdentifiedRequest = TaskRequest & { id: string };
 
 /** A line of `quorate tasks --json` can have the largest input and the largest result. */
 const MAX_LINE_BYTES = 2 * MAX_PAYLOAD_LENGTH;
+/** A line of this length fits into any heap, and is not examined. */
+const SHORT_LINE_CHARS = 1 << 20;
+/** What a value needs after parsing, if its text is kept too (input-texts.ts). */
+const HEAP_BYTES_PER_VALUE = 100;
 
 /**
  * Yields the lines that are not blank. Throws UsageError if the file as a whole is not a file of
@@ -78,6 +83,11 @@ export function parseTaskLine(
       `it is longer than ${formatBytes(MAX_LINE_BYTES)}: put the data elsewhere, and its address into the task`,
       'bodyTooLarge',
     );
+  if (!fitsIntoHeap(text))
+    throw new UsageError(
+      'it has too many values for the memory of this command: put the data elsewhere, and its address into the task',
+      'bodyTooLarge',
+    );
 
   let value: unknown;
   try {
@@ -111,6 +121,18 @@ export function parseTaskLine(
     run,
     id: task.id === undefined ? uuidv7() : parseId(task.id, 'id'),
   };
+}
+
+/** Parsed JSON can take twenty times the size of its text, and Node.js crashes if its heap runs out. */
+function fitsIntoHeap(text: string): boolean {
+  if (text.length <= SHORT_LINE_CHARS) return true;
+
+  let freeBytes = getHeapStatistics().total_available_size;
+  for (const _ of text.matchAll(/[,[{]/g)) {
+    freeBytes -= HEAP_BYTES_PER_VALUE;
+    if (freeBytes < 0) return false;
+  }
+  return true;
 }
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */

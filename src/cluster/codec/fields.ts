@@ -76,6 +76,18 @@ export function pickFields<Table extends object>(
   return picked;
 }
 
+/** Copies the fields of the table from `source` to `target`, which has their defaults so far. */
+export function copyFields<Table extends object>(
+  table: Table,
+  source: OptionalFields<Table>,
+  target: Table,
+): void {
+  for (const name in table) {
+    const field = source[name];
+    if (field !== undefined && field !== table[name]) target[name] = field as Table[typeof name];
+  }
+}
+
 /** The fields of the table in which `value` differs from it. */
 export function nonDefaultFields<Table extends object>(
   table: Table,

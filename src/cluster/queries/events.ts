@@ -91,6 +91,8 @@ function lastPackWhere(
 /** Reads a log from a position on, and continues with events that are added later. */
 export class EventTail {
   readonly log: EventLog;
+  /** Whether other readers get the same objects as the last call of `next` has returned. */
+  isSharing = false;
   readonly #lookup: RecordLookup;
   readonly #filter: EventLogFilter;
   #position: EventPosition;
@@ -158,6 +160,7 @@ export class EventTail {
 
   #readEvents(pack: Uint8Array, isComplete: boolean, max: number): readonly Event[] {
     const shared = this.log.shared(this.#packNumber);
+    this.isSharing = Boolean(shared);
     if (shared) return shared.slice(this.#readCount, this.#readCount + max);
     const canSkip = isComplete && !packMayMatch(pack, this.#filter);
     return canSkip ? [] : this.#reader.read(pack, max);

@@ -37,11 +37,16 @@ import { attemptLimit, followsRetryAfter, isStuck } from '../../model/tasks/atte
 import type { TaskKind } from '../../model/tasks/kind.js';
 import { type PayloadReader, readValue, type SerializedValue } from '../../model/tasks/payload.js';
 import type { Preemptor } from '../../model/tasks/preemption.js';
-import { optionsOf, withOptions } from '../../model/tasks/spec.js';
+import {
+  OWN_TASK_OPTIONS,
+  optionsOf,
+  SHARED_TASK_OPTIONS,
+  withOptions,
+} from '../../model/tasks/spec.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/util/invariant.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
-import { pickFields } from '../codec/fields.js';
+import { copyFields, pickFields } from '../codec/fields.js';
 import { isDegraded, isSlowed } from '../state/nodes/failure-rates.js';
 import { sumKept } from '../state/nodes/placement.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../state/state.js';
@@ -131,22 +136,43 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   submittedRevision: number;
 }
 
+/**
+ * The fields that every view has, in their order. PERF: a list makes thousands of views, and copying
+ * this object and then filling it in is six times as fast as building each view from spreads.
+ */
+const BLANK_VIEW = {
+  id: '',
+  kind: null,
+  run: null,
+  pendingReason: null,
+  ...TASK_OPTIONS,
+  ...VIEW_FIELDS,
+  result: null,
+  attempts: null,
+  submittedAt: 0,
+  revision: 0,
+  submittedRevision: 0,
+};
+
 export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapshot {
-  const view: TaskSnapshot = {
-    id: task.id,
-    kind: task.options.kind,
-    run: runView(task, readPayload),
-    pendingReason: null,
-    ...pickFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(task)),
-    queue: queueOf(task),
-    ...pickFields<StatusView>(VIEW_FIELDS, task.status),
-    stuckAt: isStuck(task) ? task.status.stuckAt : 0,
-    result: task.status.result && resultView(task.status.result, readPayload),
-    attempts: [...task.status.attempts],
-    submittedAt: task.submitted.at,
-    revision: revisionOf(task),
-    submittedRevision: task.submitted.revision,
+  const { status, submitted } = task;
+  const view = { ...BLANK_VIEW } as unknown as {
+    -readonly [Name in keyof TaskSnapshot]: TaskSnapshot[Name];
   };
+  copyFields<Partial<TaskSpecOptions>>(SHARED_TASK_OPTIONS, task.options, view);
+  copyFields<Partial<TaskSpecOptions>>(OWN_TASK_OPTIONS, task.own, view);
+  copyFields<StatusView>(VIEW_FIELDS, status, view);
+
+  view.id = task.id;
+  view.kind = task.options.kind;
+  view.run = runView(task, readPayload);
+  view.queue = queueOf(task);
+  view.stuckAt = isStuck(task) ? status.stuckAt : 0;
+  view.result = status.result && resultView(status.result, readPayload);
+  view.attempts = [...status.attempts];
+  view.submittedAt = submitted.at;
+  view.revision = revisionOf(task);
+  view.submittedRevision = submitted.revision;
 
   if (task.options.correctedMs !== 0) view.correctedMs = task.options.correctedMs;
   if (task.options.serviceId !== null) view.serviceId = task.options.serviceId;

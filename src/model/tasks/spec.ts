@@ -19,8 +19,10 @@ import {
   type StoredOptions,
   type StoredRun,
   type Submission,
+  TASK_OPTIONS,
   type Task,
   type TaskSpec,
+  type TaskSpecOptions,
   type TaskStatus,
 } from '../task.js';
 import type { StoredValue } from './payload.js';
@@ -34,6 +36,14 @@ const PARTS: ReadonlyMap<string, 'options' | 'own'> = new Map([
   ...Object.keys(SHARED_OPTIONS).map((name) => [name, 'options'] as const),
   ...Object.keys(OWN_OPTIONS).map((name) => [name, 'own'] as const),
 ]);
+
+/** The TASK_OPTIONS that a spec keeps in `options`, and those that it keeps in `own`. */
+export const SHARED_TASK_OPTIONS = selectTaskOptions(SHARED_OPTIONS);
+export const OWN_TASK_OPTIONS = selectTaskOptions(OWN_OPTIONS);
+
+function selectTaskOptions(part: object): Partial<TaskSpecOptions> {
+  return Object.fromEntries(Object.entries(TASK_OPTIONS).filter(([name]) => name in part));
+}
 
 /** A spec with the default options. */
 export const createSpec = (
@@ -78,8 +88,12 @@ export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec {
 /** Copies a task's spec. Unlike the task, the copy never changes, and can be written as JSON. */
 export const specOf = (task: TaskSpec): TaskSpec => withOptions(task, {});
 
-/** All options of a spec, side by side. */
-export const optionsOf = ({ options, own }: FullSpec): StoredOptions => ({ ...options, ...own });
+/**
+ * All options of a spec, side by side. PERF: on Node.js 20, adding fields to the copy that a leading
+ * spread has made takes 25 times as long.
+ */
+export const optionsOf = ({ options, own }: FullSpec): StoredOptions =>
+  Object.assign({}, options, own);
 
 /** A task has its input, labels and headers in memory if it was made from a spec that has them. */
 export type TaskFrom<Spec extends TaskSpec> = Spec extends FullSpec ? FullTask : Task;

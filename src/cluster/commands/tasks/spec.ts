@@ -17,12 +17,15 @@ import {
   type ProgramOptions,
   type StoredOptions,
   type StoredRun,
-  TASK_OPTIONS,
   type TaskLinks,
-  type TaskSpecOptions,
 } from '../../../model/task.js';
 import type { SerializedValue, StoredValue } from '../../../model/tasks/payload.js';
-import { createSpec, optionsOf, withOptions } from '../../../model/tasks/spec.js';
+import {
+  createSpec,
+  OWN_TASK_OPTIONS,
+  SHARED_TASK_OPTIONS,
+  withOptions,
+} from '../../../model/tasks/spec.js';
 import { stringifyJson } from '../../../model/util/json-numbers.js';
 import { nonDefaultFields, sameFields } from '../../codec/fields.js';
 import { sameJson } from '../../codec/json.js';
@@ -116,7 +119,8 @@ export function sameSpec(a: FullSpec, requested: FullSpec): boolean {
   return (
     a.id === b.id &&
     sameLinks(a.own.links, b.own.links) &&
-    sameFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(a), optionsOf(b)) &&
+    sameFields<Partial<StoredOptions>>(SHARED_TASK_OPTIONS, a.options, b.options) &&
+    sameFields<Partial<StoredOptions>>(OWN_TASK_OPTIONS, a.own, b.own) &&
     sameJson(a.run as Json, b.run as Json)
   );
 }

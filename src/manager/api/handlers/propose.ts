@@ -18,11 +18,8 @@ import { type Caller, getActor } from '../../shared/roles.js';
 import { type Proposal, toError } from './rejections.js';
 
 /** The command with the caller's name and restrictions. */
-export const withCaller = <C extends Command>(command: C, caller: Caller | null): C => ({
-  ...command,
-  ...(caller && getRestrictions(caller)),
-  actor: getActor(caller),
-});
+export const withCaller = <C extends Command>(command: C, caller: Caller | null): C =>
+  Object.assign({}, command, caller && getRestrictions(caller), { actor: getActor(caller) });
 
 /** The assumed size of a command that carries no large data. */
 export const COMMAND_BYTES = 256;

@@ -18,22 +18,19 @@ const SLOW_MS = 10_000;
 /** NDJSON, or server-sent events, whose readers reconnect with the last event id. */
 interface Format {
   readonly type: string;
-  text(line: EventLine): string;
+  text(line: EventLine, json: string): string;
 }
 
 /** PERF: many readers get the same line, so each line is serialized only once. */
 const jsons = new WeakMap<EventLine, string>();
-const toJson = (line: EventLine): string => getOrCreate(jsons, line, () => JSON.stringify(line));
 
-const NDJSON: Format = { type: 'application/x-ndjson', text: (line) => `${toJson(line)}\n` };
+const NDJSON: Format = { type: 'application/x-ndjson', text: (_, json) => `${json}\n` };
 const SSE: Format = {
   type: 'text/event-stream',
-  text(line) {
+  text(line, json) {
     const id = `id: ${line.cursor}\n`;
-    if (isEvent(line)) return `${id}data: ${toJson(line)}\n\n`;
-    return line.type === 'heartbeat'
-      ? `${id}\n`
-      : `${id}event: end\ndata: ${JSON.stringify(line)}\n\n`;
+    if (isEvent(line)) return `${id}data: ${json}\n\n`;
+    return line.type === 'heartbeat' ? `${id}\n` : `${id}event: end\ndata: ${json}\n\n`;
   },
 };
 
@@ -73,7 +70,7 @@ export class EventStreams {
       this.#replies.beginStream('watchEvents', format.type, reply);
 
       for await (const lines of stream) {
-        const hasRoom = raw.write(lines.map(format.text).join(''));
+        const hasRoom = raw.write(lines.map((line) => this.#toText(format, line)).join(''));
         if (hasRoom || (await this.#canWrite(raw))) continue;
         if (!raw.destroyed) this.#endSlow(raw, format, lines.at(-1) as EventLine);
         break;
@@ -85,6 +82,12 @@ export class EventStreams {
       context.abort();
       this.open -= 1;
     }
+  }
+
+  /** PERF: for a single reader, remembering a line would cost more than serializing it. */
+  #toText(format: Format, line: EventLine): string {
+    const toJson = (): string => JSON.stringify(line);
+    return format.text(line, this.open > 1 ? getOrCreate(jsons, line, toJson) : toJson());
   }
 
   /** Resolves with false if the reader is gone or too slow. */
@@ -103,7 +106,7 @@ export class EventStreams {
    * still get the reason if it resumes reading.
    */
   #endSlow(raw: ServerResponse, format: Format, { cursor }: EventLine): void {
-    raw.end(format.text({ type: 'end', reason: 'slow', cursor }));
+    raw.end(this.#toText(format, { type: 'end', reason: 'slow', cursor }));
     const timer = this.#clock.after(SLOW_MS, () => raw.destroy());
     raw.once('close', () => timer.cancel());
   }

@@ -27,17 +27,16 @@ const toCursor = (replica: Replica, position: EventPosition): string =>
 export function eventHandlers({ replica, clock }: HandlersOptions) {
   /** PERF: readers at the end of the log get the same events, so the lines are shared. */
   const views = new WeakMap<Event, EventView>();
-  const toView = (event: Event, caller: Caller | null): EventView => {
+  const toView = (event: Event, caller: Caller | null, isShared: boolean): EventView => {
     const cached = views.get(event);
     if (cached !== undefined) return cached;
 
-    const view = {
-      ...toEventView(replica.state, event, caller),
-      cursor: toCursor(replica, { revision: event.revision, index: event.index + 1 }),
-    };
+    const cursor = toCursor(replica, { revision: event.revision, index: event.index + 1 });
+    const view = Object.assign(toEventView(replica.state, event, caller), { cursor });
     // Do not cache a view that depends on the reader: not every reader may see the arguments of a
     // command, or the work of other queues.
-    if (view.command === undefined && view.preemptedBy === undefined) views.set(event, view);
+    const isSameForAll = view.command === undefined && view.preemptedBy === undefined;
+    if (isShared && isSameForAll) views.set(event, view);
     return view;
   };
 
@@ -83,7 +82,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
         const found = tail
           .next(BATCH_SIZE)
           .filter((event) => event.at >= sinceMs && mayRead(caller, event));
-        if (found.length > 0) yield found.map((event) => toView(event, caller));
+        if (found.length > 0) yield found.map((event) => toView(event, caller, tail.isSharing));
         if (!tail.atEnd) continue;
         if (follow === 'no') {
           yield end('upToDate', tail.position);

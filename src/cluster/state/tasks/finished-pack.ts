@@ -59,7 +59,14 @@ export class FinishedPack {
   /** The first `#length` bytes are the lines of the slots, separated by line feeds. */
   #bytes: Buffer;
   #length: number;
-  /** Caches `hasPayloads`. It is null if the lines have changed since the last search. */
+  /**
+   * The new lines of replaced slots, which `#bytes` does not have yet. PERF: a bulk change replaces
+   * one slot after another, and would otherwise copy the whole pack for each slot.
+   */
+  #newLines: Map<number, Buffer> | null = null;
+  /** Where the first lines begin in `#bytes`, as far as they have been looked for. */
+  #lineStarts = [0];
+  /** Whether `#bytes` may refer to a payload or a history. Null until the bytes have been searched. */
   #hasPayloads: boolean | null = null;
   #hasReplacingKeys: boolean | null = null;
 
@@ -97,6 +104,7 @@ export class FinishedPack {
   }
 
   get full(): boolean {
+    this.#mergeNewLines();
     return this.header.ids.length >= FINISHED_PACK_TASKS || this.#length >= PACK_BYTES;
   }
 
@@ -106,31 +114,30 @@ export class FinishedPack {
   }
 
   get lines(): Buffer {
+    this.#mergeNewLines();
+    return this.#oldLines;
+  }
+
+  get #oldLines(): Buffer {
     return this.#bytes.subarray(0, this.#length);
   }
 
-  /** False only if none of its tasks refers to a payload or a history. */
-  get hasPayloads(): boolean {
-    this.#hasPayloads ??= hasReference(this.lines);
-    return this.#hasPayloads;
-  }
-
-  /** Like `hasPayloads`, for a single slot. The result does not depend on the other slots. */
+  /** False only if the task refers to no payload or history, whatever the other slots hold. */
   mayHavePayloads(offset: number): boolean {
-    if (!this.hasPayloads) return false;
-    const start = this.#findLineStart(offset);
-    return hasReference(this.#bytes.subarray(start, this.#findLineEnd(start)));
+    this.#hasPayloads ??= hasReference(this.#oldLines);
+    const isRuledOut = !this.#hasPayloads && !this.#newLines?.has(offset);
+    return !isRuledOut && hasReference(this.#getLine(offset));
   }
 
   /** False only if the task has no unique key with `replace` or `coalesce`. */
   mayReplaceOthers(offset: number): boolean {
-    this.#hasReplacingKeys ??= hasReplacingKey(this.lines);
-    if (!this.#hasReplacingKeys) return false;
-    const start = this.#findLineStart(offset);
-    return hasReplacingKey(this.#bytes.subarray(start, this.#findLineEnd(start)));
+    this.#hasReplacingKeys ??= hasReplacingKey(this.#oldLines);
+    const isRuledOut = !this.#hasReplacingKeys && !this.#newLines?.has(offset);
+    return !isRuledOut && hasReplacingKey(this.#getLine(offset));
   }
 
   add(task: FullTask, queue: string, heldUntil: ClusterTime): void {
+    this.#mergeNewLines();
     const { header } = this;
     const line = header.ids.length === 0 ? encodeTask(task) : `\n${encodeTask(task)}`;
     this.#append(line);
@@ -152,26 +159,15 @@ export class FinishedPack {
 
   /** Decodes the task of a slot. The slot must hold a task, or be `deleted`. */
   getTask(offset: number): FullTask {
-    const start = this.#findLineStart(offset);
-    return decodeTask(this.#bytes, start, this.#findLineEnd(start));
+    const line = this.#getLine(offset);
+    return decodeTask(line, 0, line.length);
   }
 
   /** The tasks by offset. A slot gives null if it has no task, or if it is not wanted. */
   getTasks(isWanted: (offset: number) => boolean = () => true): (FullTask | null)[] {
-    // PERF: the lines are scanned only once, and only up to the last wanted slot. The line with the
-    // number `line` begins at the byte `start`.
-    let start = 0;
-    let line = 0;
-    return this.header.states.map((state, offset) => {
-      if (!holdsTask(state) || !isWanted(offset)) return null;
-
-      for (; line < offset; line++) start = this.#findLineEnd(start) + 1;
-      const end = this.#findLineEnd(start);
-      const task = decodeTask(this.#bytes, start, end);
-      start = end + 1;
-      line++;
-      return task;
-    });
+    return this.header.states.map((state, offset) =>
+      holdsTask(state) && isWanted(offset) ? this.getTask(offset) : null,
+    );
   }
 
   /** Replaces the slots at these offsets. A pack that becomes empty must not be used again. */
@@ -192,13 +188,9 @@ export class FinishedPack {
     const isSearchable = header.states.some((state) => holdsTask(state) || state === 'retried');
     if (!isSearchable) header.hashes.length = 0;
 
-    const lines = this.#splitLines();
+    this.#newLines ??= new Map();
     for (const [offset, { task }] of tombstones)
-      lines[offset] = task === null ? NO_BYTES : Buffer.from(encodeTask(task));
-    this.#bytes = Buffer.concat(lines.flatMap((line) => [line, SEPARATOR]));
-    this.#length = this.#bytes.length - 1;
-    this.#hasPayloads = null;
-    this.#hasReplacingKeys = null;
+      this.#newLines.set(offset, task === null ? NO_BYTES : Buffer.from(encodeTask(task)));
   }
 
   encode(): Uint8Array {
@@ -217,19 +209,26 @@ export class FinishedPack {
     this.#length += this.#bytes.write(line, this.#length);
   }
 
-  #splitLines(): Buffer[] {
-    let start = 0;
-    return this.header.ids.map(() => {
-      const line = this.#bytes.subarray(start, this.#findLineEnd(start));
-      start += line.length + 1;
-      return line;
-    });
+  #mergeNewLines(): void {
+    if (this.#newLines === null) return;
+    const parts = this.header.ids.flatMap((_, offset) => [this.#getLine(offset), SEPARATOR]);
+    this.#bytes = Buffer.concat(parts);
+    this.#length = this.#bytes.length - 1;
+
+    this.#newLines = null;
+    this.#lineStarts = [0];
+    this.#hasPayloads = null;
+    this.#hasReplacingKeys = null;
   }
 
-  #findLineStart(offset: number): number {
-    let start = 0;
-    for (let line = 0; line < offset; line++) start = this.#findLineEnd(start) + 1;
-    return start;
+  #getLine(offset: number): Buffer {
+    const newLine = this.#newLines?.get(offset);
+    if (newLine !== undefined) return newLine;
+
+    const starts = this.#lineStarts;
+    while (starts.length <= offset) starts.push(this.#findLineEnd(starts.at(-1) as number) + 1);
+    const start = starts[offset] as number;
+    return this.#bytes.subarray(start, this.#findLineEnd(start));
   }
 
   #findLineEnd(start: number): number {

@@ -108,6 +108,7 @@ export class Slot {
   readonly heldUntil: ClusterTime;
   readonly #pack: FinishedPack;
   readonly #offset: number;
+  #task: FullTask | null = null;
 
   constructor(pack: FinishedPack, offset: number) {
     const { header } = pack;
@@ -119,6 +120,10 @@ export class Slot {
     this.heldUntil = header.heldUntil[offset] as ClusterTime;
     this.#pack = pack;
     this.#offset = offset;
+  }
+
+  get finishedSeq(): number {
+    return this.#pack.header.first + this.#offset;
   }
 
   get isDeleted(): boolean {
@@ -142,7 +147,8 @@ export class Slot {
 
   /** The slot must hold a task, or be `deleted`. */
   getTask(): FullTask {
-    return this.#pack.getTask(this.#offset);
+    this.#task ??= this.#pack.getTask(this.#offset);
+    return this.#task;
   }
 
   /**

@@ -156,6 +156,20 @@ class Calls(unittest.TestCase):
         self.assertEqual(client.wait_for(id).state, "succeeded")
         self.assert_code("taskFinished", client.retry, id)
 
+    def test_update_and_delete_by_filter(self):
+        label = f"bulk={os.urandom(6).hex()}"
+        task = {"name": "echo", "delay": "1h", "labels": dict([label.split("=")])}
+        ids = [each.id for each in client.submit_many([task] * 3)]
+        self.assertEqual(client.delete_tasks(label=label).total, 0)
+
+        self.assertEqual(client.update_tasks(label=label, priority=4, run_at="now").changed, 3)
+        self.assertEqual([client.wait_for(id).fields["priority"] for id in ids], [4] * 3)
+
+        counted = client.delete_tasks(label=label, dry_run=True)
+        self.assertEqual([counted.total, counted.changed], [3, 0])
+        self.assertEqual(client.delete_tasks(label=label, has_group=False).changed, 3)
+        self.assertEqual(client.list_tasks(label=label), [])
+
     def test_stream(self):
         id = client.submit("speak").id
         events = client.stream(id)

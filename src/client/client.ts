@@ -49,6 +49,12 @@ import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.js';
 import { checkJsonInput } from './tasks/check-input.js';
 import { Followers } from './tasks/log-polls.js';
 import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
+import {
+  type NamedRetryResult,
+  type RetryChoices,
+  retryNamed,
+  toRetryChoices,
+} from './tasks/named-retries.js';
 import { estimateBytes, withPayload } from './tasks/payloads.js';
 import { rerun } from './tasks/rerun.js';
 import { getSuccessor } from './tasks/shared-task.js';
@@ -470,9 +476,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
     });
     const query: QueryOf<'retryTask'> = {
       ...(options.dependents === true && { dependents: 'retry' }),
-      ...(options.fresh === true && { checkpoints: 'drop' }),
-      ...(options.abortedSteps !== undefined && { abortedSteps: options.abortedSteps }),
-      ...(options.afterRollback === true && { afterRollback: true }),
+      ...toRetryChoices(options),
     };
 
     const result = await this.caller.execute('retryTask', { params: { id }, query });
@@ -480,6 +484,14 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
     // The task may have succeeded after an earlier attempt of this call.
     if (isRejectedRepeat(result, 'taskFinished')) return this.getTask(id);
     throw fromProblem(result.problem);
+  }
+
+  /**
+   * Like a `retry` for each id in turn, with one request. Each result is a state or an error.
+   * @internal
+   */
+  retryNamed(ids: readonly string[], options: RetryChoices): Promise<NamedRetryResult[]> {
+    return retryNamed(this.caller, ids, options);
   }
 
   /**
@@ -634,6 +646,27 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
   }
 
   /**
+   * Changes the pending tasks that match the filter, as `updateTask` does. If the leader refuses a
+   * task, it still updates the others. Tasks that are submitted later are not affected. The call
+   * continues after a failover.
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field;
+   * upgradeUnfinished. After any other error, repeat the call to update the remaining tasks.
+   */
+  async updateTasks(
+    filter: BulkFilter<Name>,
+    update: WithDates<TaskUpdate>,
+    options: { readonly onProgress?: (progress: BulkResult) => void } = {},
+  ): Promise<BulkResult> {
+    checkOptions('updateTasks', update, { priority: true, runAt: true });
+    checkOptions('updateTasks', options, { onProgress: true });
+    const request = {
+      ...toQuery<TaskUpdate>(update),
+      filter: toQuery(requireFilter('updateTasks', filter)),
+    };
+    return changeAll(this.caller, 'updateTasks', request, options.onProgress);
+  }
+
+  /**
    * Deletes a finished task with its input and result, and all its members, children and further
    * descendants. A child whose undoing is outstanding stays. After an error, repeat the call.
    *
@@ -642,6 +675,31 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    */
   deleteTask(id: string): Promise<void> {
     return this.caller.remove('deleteTask', id, 'taskNotFound');
+  }
+
+  /**
+   * Deletes the finished tasks that match the filter, each with its descendants, as `deleteTask`
+   * does. If the leader refuses a task, it still deletes the others. Tasks that finish later are not
+   * affected. The call continues after a failover.
+   *
+   * A task whose undoing is outstanding is left out, and counts as rejected, unless the filter has
+   * `ids` or `undo: 'outstanding'`. With `dryRun`, the call changes nothing, and reports how many
+   * tasks match and which of them would be left out. A dry run does not predict other refusals.
+   * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
+   * more than 500,000 tasks; upgradeUnfinished. After any other error, repeat the call to delete the
+   * remaining tasks.
+   */
+  async deleteTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly dryRun?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('deleteTasks', options, { dryRun: 'boolean', onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireFilter('deleteTasks', filter)) };
+    return changeAll(this.caller, 'deleteTasks', request, onProgress);
   }
 
   /**
@@ -761,7 +819,7 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
 // The calls that must refuse a surplus argument, each with its number of parameters.
 limitArguments('', Client, { cancel: 2, cancelTasks: 2, retry: 2, retryTasks: 2, apply: 2 });
 limitArguments('', Client, { signal: 4, wake: 2, updateTask: 2, deleteTask: 1, purgeTasks: 2 });
-limitArguments('', Client, { rerun: 2 });
+limitArguments('', Client, { rerun: 2, retryNamed: 2, updateTasks: 3, deleteTasks: 2 });
 limitArguments('queues.', QueuesApi, { upsert: 2, update: 2, reset: 1, pause: 1, resume: 2 });
 limitArguments('queues.', QueuesApi, { pauseGroup: 2, resumeGroup: 2, updateGroup: 3 });
 limitArguments('schedules.', SchedulesApi, { upsert: 2, delete: 1, pause: 1, resume: 1, run: 2 });

@@ -10,7 +10,7 @@ import { CONDITIONS } from '../model/tasks/condition.js';
 import { FINGERPRINT_PATTERN } from '../model/tasks/error-groups.js';
 import * as backups from './backups/store-schemas.js';
 import * as volumeBackups from './backups/volume-schemas.js';
-import { MAX_BULK_IDS } from './routes/tasks.js';
+import { MAX_BULK_IDS, MAX_NAMED_RETRIES } from './routes/tasks.js';
 import { type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
@@ -138,7 +138,7 @@ const AfterRollback = Type.Boolean({
     'Continues a workflow although a member with `ranAndFailed` or `always` has run after the failure, and may have undone the work of other members',
 });
 
-/** The fields with which `cancelTasks` and `retryTasks` select their tasks. */
+/** The fields with which a bulk change selects its tasks. */
 const BulkFields = {
   filter: Query({
     ...TaskFilterFields,
@@ -164,6 +164,14 @@ const AbortedSteps = Type.Enum(ABORTED_STEPS_CHOICES, {
   description:
     'Whether to repeat or to keep the steps that returned after a cancel had aborted their signal. Without this choice, a task with such a step is not retried',
 });
+const RetryChoices = {
+  abortedSteps: AbortedSteps,
+  afterRollback: AfterRollback,
+  checkpoints: Type.Enum(['keep', 'drop'], {
+    description:
+      'With `drop`, a handler starts from the beginning, so its side effects will happen again. Default: keep',
+  }),
+};
 const CancelFields = {
   force: Type.Optional(Type.Boolean()),
   reason: Type.Optional(Type.String({ description: 'A longer reason is cut to 1,024 characters' })),
@@ -253,20 +261,27 @@ const ROWS = {
     }),
     response: tasks.BulkProgressSchema,
   },
+  updateTasks: {
+    body: Closed({ ...BulkFields, ...tasks.TaskUpdateSchema.properties }),
+    response: tasks.BulkProgressSchema,
+  },
+  deleteTasks: { body: Closed(BulkFields), response: tasks.BulkProgressSchema },
   retryTask: {
     query: Query({
       dependents: Type.Enum(['report', 'retry'], {
         description:
           'Whether the tasks that ended because of this task are only reported, or are retried too. Default: report',
       }),
-      abortedSteps: AbortedSteps,
-      afterRollback: AfterRollback,
-      checkpoints: Type.Enum(['keep', 'drop'], {
-        description:
-          'With `drop`, a handler starts from the beginning, so its side effects will happen again. Default: keep',
-      }),
+      ...RetryChoices,
     }),
     response: tasks.RetriedTaskSchema,
+  },
+  retryNamedTasks: {
+    body: Closed({
+      ids: Type.Array(Id, { maxItems: MAX_NAMED_RETRIES }),
+      ...Query(RetryChoices).properties,
+    }),
+    response: Type.Object({ results: Type.Array(tasks.NamedRetrySchema) }),
   },
   updateTask: { body: tasks.TaskUpdateSchema, response: tasks.TaskViewSchema },
   deleteTask: { response: RevisionSchema },

@@ -80,6 +80,8 @@ const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: Respons
   cancelTask: { body: { reason: 'the order was withdrawn' } },
   cancelTasks: { body: { filter: { queue: 'mail', state: 'pending' } } },
   retryTasks: { body: { filter: { queue: 'mail', state: 'failed' } } },
+  updateTasks: { body: { filter: { queue: 'mail', state: 'delayed' }, runAt: 'now' } },
+  deleteTasks: { body: { filter: { queue: 'mail', state: 'failed' } } },
   purgeTasks: { body: { olderThan: '7d' }, response: { purged: 1000, more: true } },
   upsertQueue: { body: { concurrency: 5, rateLimit: { max: 10, per: '1s' } } },
   pause: { body: { queue: 'mail' } },

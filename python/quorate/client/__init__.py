@@ -6,6 +6,7 @@ client.run("add", {"a": 1, "b": 2}, timeout="1m")
 
 from .._errors import QuorateError
 from ._async_client import AsyncQuorateClient
+from ._bulk import BulkResult
 from ._client import QuorateClient
 from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, WorkflowRequest
 from ._queues import QueueLimits
@@ -21,6 +22,7 @@ from ._tasks import (
 
 __all__ = [
     "AsyncQuorateClient",
+    "BulkResult",
     "ChunkEvent",
     "EndEvent",
     "InvalidPayloadError",

@@ -63,6 +63,8 @@ class AsyncQuorateClient:
     rerun = _in_thread(QuorateClient.rerun)
     get_task = _in_thread(QuorateClient.get_task)
     cancel = _in_thread(QuorateClient.cancel)
+    update_tasks = _in_thread(QuorateClient.update_tasks)
+    delete_tasks = _in_thread(QuorateClient.delete_tasks)
     signal = _in_thread(QuorateClient.signal)
     submit_workflow = _in_thread(QuorateClient.submit_workflow)
     get_workflow = _in_thread(QuorateClient.get_workflow)

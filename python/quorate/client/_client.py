@@ -8,11 +8,13 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._errors import QuorateError
+from ._bulk import BulkResult, TaskUpdate, change_all
 from ._connections import to_base_url
 from ._event_loops import Handover
 from ._managers import Managers
 from ._options import (
     Duration,
+    Instant,
     ScheduleOptions,
     TaskFilter,
     TaskOptions,
@@ -299,6 +301,28 @@ class QuorateClient:
         if reason:
             body["reason"] = reason
         return to_task(self._call("cancelTask", id, body))
+
+    def update_tasks(
+        self, *, priority: int | None = None, run_at: Instant | None = None, **filter: Unpack[TaskFilter]
+    ) -> BulkResult:
+        """Changes the pending tasks that match, as in `update_tasks(state="delayed", run_at="now")`.
+
+        `run_at` also ends a delay or backoff. Tasks that are submitted later are not affected. Raises
+        TypeError if the filter is empty, or has an unknown field or a None, and QuorateError:
+        invalidRequest, upgradeUnfinished.
+        """
+        update = convert({"priority": priority, "run_at": run_at}, TaskUpdate)
+        return change_all(self._session.managers, "updateTasks", filter, update)
+
+    def delete_tasks(self, *, dry_run: bool = False, **filter: Unpack[TaskFilter]) -> BulkResult:
+        """Deletes the finished tasks that match, and their descendants: `delete_tasks(label="user=7")`.
+
+        A task whose undoing is outstanding stays and counts as rejected, unless the filter has
+        `undo="outstanding"`. With `dry_run`, the call only counts. Raises the errors of `update_tasks`.
+        After any other error, repeat the call to delete the remaining tasks.
+        """
+        require_booleans(dry_run=dry_run)
+        return change_all(self._session.managers, "deleteTasks", filter, {}, dry_run=dry_run)
 
     def signal(self, id: str, name: str, value: Any = None, *, request_id: str | None = None) -> None:
         """Sends JSON or bytes to the `waitForSignal` of a handler that is written in TypeScript.

@@ -46,6 +46,8 @@ ROUTES = {
     "rerunTask": ("POST", "/v1/tasks/{id}/rerun"),
     "getTask": ("GET", "/v1/tasks/{id}"),
     "cancelTask": ("POST", "/v1/tasks/{id}/cancel"),
+    "updateTasks": ("POST", "/v1/tasks/update"),
+    "deleteTasks": ("POST", "/v1/tasks/delete"),
     "signalTask": ("POST", "/v1/tasks/{id}/signal"),
     "pollWaits": ("POST", "/v1/waits"),
     "submitWorkflow": ("POST", "/v1/workflows"),

@@ -1,9 +1,13 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
+import { must } from '../../model/util/invariant.js';
 import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { colorizeState } from '../../terminal/output.js';
+import { colorizeState, printResult } from '../../terminal/output.js';
+import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.js';
 import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.js';
+
+const CONCURRENT_CANCELS = 32;
 
 interface Flags extends SelectionFlags {
   readonly reason?: string;
@@ -20,8 +24,8 @@ export const command = (): Command =>
     example: '--state pending --handler resize',
     actOnAll: (client, filter, flags, onProgress) =>
       client.cancelTasks(filter, { ...toOptions(flags), onProgress }),
-    prepare: cancelTogether,
-    act: (client, taskId, flags) => client.cancel(taskId, toOptions(flags)),
+    actOnIds: cancelTogether,
+    act: cancelOne,
     line: formatOutcome,
   })
     .option('--reason <text>', 'the reason, which is stored with the task')
@@ -32,10 +36,13 @@ export const command = (): Command =>
 
 const toOptions = ({ reason = '', force = false }: Flags) => ({ reason, force });
 
+const cancelOne = (client: Client, taskId: string, flags: Flags): Promise<TaskView> =>
+  client.cancel(taskId, toOptions(flags));
+
 /**
  * If the named tasks were cancelled one by one, each cancel could free a slot and start the next
- * task. So they are first cancelled in batches, from the end of the list. `act` then repeats each
- * cancel to report its outcome. A single task that is left over needs no batch.
+ * task. So they are first cancelled in batches, from the end of the list. Each cancel is then
+ * repeated to report its outcome. A single task that is left over needs no batch.
  */
 async function cancelTogether(client: Client, taskIds: string[], flags: Flags): Promise<void> {
   const remaining = [...taskIds];
@@ -43,6 +50,15 @@ async function cancelTogether(client: Client, taskIds: string[], flags: Flags): 
     const batch = remaining.splice(-MAX_BULK_IDS);
     await client.cancelTasks({ ids: batch }, toOptions(flags));
   }
+
+  const cancelBatch = async (batch: string[]): Promise<Outcomes<TaskView>> => {
+    const requests = batch.map((taskId) => cancelOne(client, taskId, flags));
+    await Promise.allSettled(requests);
+    return (_, index) => must(requests[index], 'each id has a request');
+  };
+  await forEachIdInBatches(taskIds, CONCURRENT_CANCELS, cancelBatch, (task) =>
+    printResult(flags, task, formatOutcome),
+  );
 }
 
 function formatOutcome(task: TaskView): string {

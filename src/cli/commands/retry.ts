@@ -1,13 +1,24 @@
 import { type Command, Option } from 'commander';
+import type { Client } from '../../client/client.js';
 import {
   ABORTED_STEPS_CHOICES,
   ABORTED_STEPS_FLAG,
   type AbortedStepsChoice,
 } from '../../model/steps/history.js';
+import { must } from '../../model/util/invariant.js';
 import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { colorizeState, printStderr } from '../../terminal/output.js';
-import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/tasks/selection.js';
+import { MAX_NAMED_RETRIES } from '../../protocol/routes/tasks.js';
+import type { RetriedTask } from '../../protocol/schemas/tasks.js';
+import { colorizeState, print, printStderr } from '../../terminal/output.js';
+import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.js';
+import {
+  actInTurn,
+  createBulkCommand,
+  nullIfOldLeader,
+  type SelectionFlags,
+  type TaskAction,
+} from '../lib/tasks/selection.js';
 
 const MAX_SHOWN = 10;
 
@@ -47,20 +58,52 @@ export const RETRY: TaskAction<Flags> = {
     client
       .retryTasks(filter, { ...toOptions(flags), dependents: false, dryRun: true })
       .catch(skipIfDenied),
+  actOnIds: retryTogether,
   act: async (client, taskId, flags) => {
     const task = await client.retry(taskId, toOptions(flags));
-    const ids = task.dependents ?? [];
-    if (ids.length > 0) {
-      const heading = flags.dependents
-        ? 'also tried again'
-        : 'ended because of it, and need a retry of their own or --dependents';
-      const shown = ids.length > MAX_SHOWN ? [...ids.slice(0, MAX_SHOWN), '...'] : ids;
-      printStderr(`${heading}: ${shown.join(', ')}`);
-    }
+    printDependents(task.dependents ?? [], flags);
     return task;
   },
-  line: (task) => `${task.id}  ${colorizeState(task.state)}`,
+  line: formatOutcome,
 };
+
+type Retried = Pick<RetriedTask, 'id' | 'state' | 'dependents'>;
+
+function formatOutcome({ id, state }: Retried): string {
+  return `${id}  ${colorizeState(state)}`;
+}
+
+function printDependents(ids: readonly string[], flags: Flags): void {
+  if (ids.length === 0) return;
+  const heading = flags.dependents
+    ? 'also tried again'
+    : 'ended because of it, and need a retry of their own or --dependents';
+  const shown = ids.length > MAX_SHOWN ? [...ids.slice(0, MAX_SHOWN), '...'] : ids;
+  printStderr(`${heading}: ${shown.join(', ')}`);
+}
+
+/** Requests side by side could overtake each other, so the ids of a batch share one request. */
+async function retryTogether(client: Client, taskIds: string[], flags: Flags): Promise<void> {
+  // Only the single call retries dependents, and returns the whole task.
+  const needsSingleCalls = flags.dependents === true || flags.json === true;
+  if (needsSingleCalls || taskIds.length === 1) return actInTurn(client, taskIds, RETRY, flags);
+
+  const retryBatch = async (batch: string[]): Promise<Outcomes<Retried>> => {
+    const results = await client.retryNamed(batch, toOptions(flags)).catch(nullIfOldLeader);
+    // A leader of the previous release gets a single call for each task, when its turn comes.
+    if (results === null) return (id) => client.retry(id, toOptions(flags));
+
+    return async (id, index) => {
+      const result = must(results[index], 'each id has a result');
+      if (result instanceof QuorateError) throw result;
+      return { id, ...result };
+    };
+  };
+  await forEachIdInBatches(taskIds, MAX_NAMED_RETRIES, retryBatch, (task) => {
+    printDependents(task.dependents ?? [], flags);
+    print(formatOutcome(task));
+  });
+}
 
 export const command = (): Command =>
   createBulkCommand(RETRY)

@@ -17,6 +17,8 @@ export const command = (): Command =>
     states: ['pending'],
     done: 'updated',
     example: '--state pending --handler resize --priority 10',
+    actOnAll: (client, filter, flags, onProgress) =>
+      client.updateTasks(filter, parseUpdate(flags), { onProgress }),
     act: (client, taskId, flags) => client.updateTask(taskId, parseUpdate(flags)),
     line: (task) => `${task.id}  updated`,
   })

@@ -1,27 +1,28 @@
-import { fromProblem, type QuorateError } from '../../protocol/errors.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { BodyOf } from '../../protocol/http.js';
+import { type BulkRoute, MISSING_BULK_ROUTE } from '../../protocol/routes/tasks.js';
 import type { Caller } from '../caller.js';
 import { toErrorCode } from '../errors.js';
 import type { ByHandler } from '../handler-types.js';
 
-/** Selects the tasks of `cancelTasks` or `retryTasks`: by the fields of a list, or by `ids`. */
+/** Selects the tasks of a call such as `cancelTasks`: by the fields of a list, or by `ids`. */
 export type BulkFilter<Name extends string = string> = ByHandler<
   BodyOf<'cancelTasks'>['filter'],
   Name
 >;
 
-/** The progress or result of `cancelTasks` or `retryTasks`. */
+/** The progress or result of `cancelTasks`, `retryTasks`, `updateTasks` or `deleteTasks`. */
 export interface BulkResult {
   /** How many tasks were selected, including tasks that no longer matched when their turn came. */
   readonly total: number;
-  /** How many were retried, or cancelled. A cancelled task may still be stopping. */
+  /** How many were cancelled, retried, updated or deleted. A cancelled task may still be stopping. */
   readonly changed: number;
   /** How many could not be changed, such as those of a full queue. */
   readonly rejectedCount: number;
   /** The first 100 of the tasks that could not be changed, with their errors. */
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
   /**
-   * Only after a `dryRun`, and only if there are any: the ids of all tasks that the retry would
+   * Only after a `dryRun`, and only if there are any: the ids of all tasks that the call would
    * leave out. These tasks also count as rejected.
    */
   readonly leftOut?: readonly string[];
@@ -30,15 +31,15 @@ export interface BulkResult {
 /** The leader changes only some tasks per request, so this repeats the call until none is left. */
 export async function changeAll(
   caller: Caller,
-  route: 'cancelTasks' | 'retryTasks',
-  request: BodyOf<typeof route>,
+  route: BulkRoute,
+  request: BodyOf<BulkRoute>,
   onProgress?: (progress: BulkResult) => void,
 ): Promise<BulkResult> {
   // The first call is a dry run that only selects the tasks. If it changed them and its response
   // was lost, the repeated call would select a different set of tasks.
   let body: typeof request = { ...request, dryRun: true };
   for (;;) {
-    const response = await caller.request(route, { body });
+    const response = await caller.request(route, { body }).catch(explainMissingRoute);
     const { total, changed, rejectedCount, cursor, isSearching, leftOut } = response;
     const rejected = response.rejected.map(({ id, ...problem }) => ({
       id,
@@ -52,4 +53,9 @@ export async function changeAll(
     // Only after the search does the cursor have the total, which a repeated call must report.
     body = { ...request, cursor, ...(response.isSearching && { dryRun: true }) };
   }
+}
+
+export function explainMissingRoute(error: unknown): never {
+  const isMissing = error instanceof QuorateError && error.code === 'methodNotAllowed';
+  throw isMissing ? new QuorateError('upgradeUnfinished', MISSING_BULK_ROUTE) : error;
 }

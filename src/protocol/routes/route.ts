@@ -54,7 +54,7 @@ export interface Route {
   readonly stream?: true;
   /** A worker can also call the route over its WebSocket (../worker-messages.ts). */
   readonly onWorkerConnection?: true;
-  /** Only other managers or the dashboard need the route, so any release may change the route. */
+  /** Only Quorate's own programs need the route, so any release may change the route. */
   readonly internal?: true;
   /** The route belongs to the preview (docs/stability.md), although its resource does not. */
   readonly preview?: true;

@@ -1,7 +1,17 @@
 import { LEADER_READ, OPERATE, READ, type Route, SUBMIT } from './route.js';
 
-/** The most ids in the filter of `cancelTasks` and `retryTasks`. */
+/** The routes that change many tasks by a filter. */
+export type BulkRoute = 'cancelTasks' | 'retryTasks' | 'updateTasks' | 'deleteTasks';
+/**
+ * A manager of 0.13.0 takes `/v1/tasks/delete` for the path of a task, and responds with
+ * `methodNotAllowed`. Clients report that as `upgradeUnfinished`, with this message.
+ */
+export const MISSING_BULK_ROUTE =
+  'a manager still runs an older release, which does not have this call: try again when all managers have been upgraded, or change the tasks one by one';
+/** The most ids in the filter of a BulkRoute. */
 export const MAX_BULK_IDS = 10_000;
+/** The most ids in one call of `retryNamedTasks`. */
+export const MAX_NAMED_RETRIES = 200;
 /** The most waits that one request of `pollWaits` adds, and removes. */
 export const MAX_ADDED_WAITS = 1000;
 export const MAX_REMOVED_WAITS = 10_000;
@@ -69,6 +79,14 @@ export const taskRoutes = {
     summary:
       'Run a failed or cancelled task again, with all of its attempts restored. If the task is waiting between two attempts, the next attempt starts at once. For a workflow or array, only the tasks that did not succeed run again',
   },
+  retryNamedTasks: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/retry-named',
+    internal: true,
+    summary:
+      'For the command line: retry these tasks in the given order, each exactly as `retryTask` would. Each task has its own result, which may be an error',
+  },
   rerunTask: {
     ...SUBMIT,
     method: 'POST',
@@ -90,6 +108,20 @@ export const taskRoutes = {
     path: '/v1/tasks/retry',
     summary:
       'Retry the failed and cancelled tasks that match. Each task is retried once, in the order of submission. Repeat the request with `cursor` until the cursor is null, even after a failover',
+  },
+  updateTasks: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/update',
+    summary:
+      'Change the priority or the start time of the pending tasks that match. Tasks that are submitted later are not affected. Repeat the request with `cursor` until the cursor is null, even after a failover',
+  },
+  deleteTasks: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/delete',
+    summary:
+      'Delete the finished tasks that match, each with its descendants. A task whose undoing is outstanding is left out, unless the filter has `ids` or `undo`. Repeat the request with `cursor` until the cursor is null, even after a failover',
   },
   signalTask: {
     ...SUBMIT,

@@ -548,7 +548,7 @@ export const BulkProgressSchema = Type.Object({
   }),
   total: Type.Integer({ description: 'How many tasks are selected' }),
   changed: Type.Integer({
-    description: 'How many tasks have been cancelled or retried in all calls so far',
+    description: 'How many tasks have been changed in all calls so far',
   }),
   rejectedCount: Type.Integer(),
   rejected: Type.Array(
@@ -558,7 +558,7 @@ export const BulkProgressSchema = Type.Object({
   leftOut: Type.Optional(
     Type.Array(Type.String(), {
       description:
-        'Only in a dry run of a retry: the ids of all tasks that will be left out, such as a task that has undone its work, or a child for which an ancestor no longer waits. These tasks also count as rejected',
+        'Only in a dry run of a retry or a delete: the ids of all tasks that will be left out, such as a task that has undone its work, or a child for which an ancestor no longer waits. These tasks also count as rejected',
     }),
   ),
   cursor: Nullable(
@@ -568,8 +568,15 @@ export const BulkProgressSchema = Type.Object({
     }),
   ),
 });
-/** How far a cancel or retry by filter has come. */
+/** How far a change by filter has come. */
 export type BulkProgress = Static<typeof BulkProgressSchema>;
+
+export const NamedRetrySchema = Type.Union([
+  Type.Object({ state: TaskStateSchema, dependents: Type.Array(Type.String()) }),
+  Type.Object({ code: Type.String(), detail: Type.String() }),
+]);
+/** The state of a task after its retry and the tasks that had ended because of it, or an error. */
+export type NamedRetry = Static<typeof NamedRetrySchema>;
 
 export const PurgeBodySchema = Closed({
   olderThan: Duration('olderThan', 'Deletes only the tasks that finished at least this long ago'),

@@ -47,6 +47,7 @@ export const METHODS: Readonly<Record<string, MethodRow>> = {
     ],
   },
   rerun: { args: ['ended', {}] },
+  retryNamed: { args: [['ended'], {}] },
   retryTasks: {
     args: [{ state: 'cancelled' }, {}],
     slips: [
@@ -58,7 +59,36 @@ export const METHODS: Readonly<Record<string, MethodRow>> = {
   signal: { args: ['waiting', 'go', 1, {}] },
   wake: { args: ['waiting', 'nap'] },
   updateTask: { args: ['waiting', { priority: 3 }] },
+  updateTasks: {
+    args: [{ state: 'pending' }, { priority: 3 }, {}],
+    slips: [
+      [[{ state: 'pending', queue: undefined }, { priority: 3 }], EMPTY],
+      [[{}, { priority: 3 }], EMPTY],
+      [['mail', { priority: 3 }], NOT_FIELDS],
+      [[{ state: 'pending' }], /expected an object of options/],
+      [[{ state: 'pending' }, {}], /give priority, runAt or both/],
+      [[{ state: 'pending' }, { priority: 3, queue: 'other' }], /unknown option 'queue'/],
+      [[{ state: 'pending' }, { priority: 3, dryRun: true }], /unknown option 'dryRun'/],
+      [[{ state: 'pending' }, { priority: 3 }, { dryRun: true }], /unknown option 'dryRun'/],
+    ],
+  },
   deleteTask: { args: ['ended'] },
+  deleteTasks: {
+    args: [{ state: 'cancelled' }, {}],
+    slips: [
+      [[], EMPTY],
+      [[{}], EMPTY],
+      [[{ state: 'cancelled', queue: undefined }], EMPTY],
+      [[{ ignoreCase: true }], /it is empty/],
+      [[{ state: 'cancelled', dryRun: true }], /dryRun/],
+      [[{ state: 'cancelled', limit: 1 }], /limit/],
+      [[{ state: 'cancelled' }, { dryRun: 'true' }], BOOLEAN],
+      [[{ state: 'cancelled' }, { dryrun: true }], /unknown option 'dryrun'/],
+      [[{ state: 'cancelled' }, { queue: 'other' }], /unknown option 'queue'/],
+      [['ended'], NOT_FIELDS],
+      [[['ended']], NOT_FIELDS],
+    ],
+  },
   purgeTasks: {
     args: [0, {}],
     slips: [
@@ -233,7 +263,11 @@ export const COMMANDS: Readonly<Record<string, readonly Slip<string>[]>> = {
   signal: [['waiting go --request-id --json', NO_VALUE]],
   wake: lostFile('waiting nap'),
   update: [['--state pending --priority 3 --group --dry-run', NO_VALUE]],
-  delete: [['--state cancelled --key --dry-run', NO_VALUE]],
+  delete: [
+    ['--state cancelled --key --dry-run', NO_VALUE],
+    ['--state cancelled --ignore-case', /applies only to --text/],
+    ['--state cancelled --without-group --group acme', /cannot be used with/],
+  ],
   purge: [
     ['--older-than 0 --queue --state=failed', NO_VALUE],
     ['--older-than 30', /write it with a unit/],
@@ -326,6 +360,9 @@ export const REQUESTS: readonly Slip<readonly [path: string, body?: string]>[] =
   [['/v1/queues/mail', ''], /is missing: send the settings, or {}/],
   [['/v1/queues/mail', 'null'], /is null: send an object/],
   [['/v1/queues/mail/update', '{"retention":{"failed":30}}'], UNIT],
+  [['/v1/tasks/delete', '{"filter":{}}'], /it is empty/],
+  [['/v1/tasks/delete', '{"filter":{"state":"cancelled"},"dryrun":true}'], /dryrun/],
+  [['/v1/tasks/update', '{"filter":{},"priority":3}'], /it is empty/],
   [['/v1/tasks/purge', '{"olderThan":30}'], UNIT],
   [['/v1/nodes/w1/drain?deadline=300'], UNIT],
 ];
@@ -338,6 +375,18 @@ export const PYTHON_METHODS: Readonly<Record<string, readonly Slip<string>[]>> =
     ['"ended", dependents="false"', /dependents: expected True or False/],
   ],
   rerun: [['"ended", dry_run=True', /unexpected keyword/]],
+  update_tasks: [
+    ['priority=3', /the filter is empty/],
+    ['priority=3, state="pending", queue=None', /queue is None/],
+    ['priority=3, state="pending", dry_run=True', /has no option 'dry_run'/],
+  ],
+  delete_tasks: [
+    ['', /the filter is empty/],
+    ['"ended"', /positional argument/],
+    ['state="cancelled", queue=None', /queue is None/],
+    ['state="cancelled", limit=1', /has no option 'limit'/],
+    ['state="cancelled", dry_run=""', /dry_run: expected True or False/],
+  ],
   update_queue: [['"work", dry_run=True', /there is no limit 'dry_run'/]],
   pause_queue: [['"work", group="acme"', /unexpected keyword/]],
   resume_queue: [['"work", group="acme"', /unexpected keyword/]],

@@ -4,6 +4,7 @@
  */
 import { ANY_TASK } from '../../../src/cluster/queries/tasks/list.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
+import { findSlot } from '../../../src/cluster/state/tasks/finished.js';
 import type { Target } from '../../../src/manager/api/handlers/bulk/change.js';
 import { planRetry } from '../../../src/manager/api/handlers/bulk/retry.js';
 import type { Selection } from '../../../src/manager/api/handlers/bulk/selection.js';
@@ -63,6 +64,7 @@ function createSelection(cluster: RetryStory, request: Request): Selection {
     start: resumes ?? getStart(cluster),
     query: { ...ANY_TASK, state: 'failed', queue, scope: toScope(scope) },
     find,
+    findFinishedSlot: (id: TaskId) => findSlot(state.finished, id, finished),
     visitMatches: (_: unknown, visit: (task: Task) => void) => visitAll(list(matches), visit),
     visitJobs: (wanted: TaskState, visit: (task: Task) => void) =>
       visitAll(

@@ -429,6 +429,22 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       body: { filter: { queue: queue(), kind: one(...KIND_FILTERS) }, dependents: flag() },
     }),
   },
+  retryNamedTasks: {
+    weight: 1,
+    request: (_, { taskId }) => ({ body: { ids: [taskId(), taskId()] } }),
+  },
+  updateTasks: {
+    weight: 1,
+    request: (_, { queue, one }) => ({
+      body: { filter: { queue: queue() }, ...one({ priority: 2 }, { runAt: 'now' }) },
+    }),
+  },
+  deleteTasks: {
+    weight: 1,
+    request: (_, { queue, one }) => ({
+      body: { filter: { queue: queue(), kind: one(...KIND_FILTERS) } },
+    }),
+  },
   rerunTask: { weight: 2, request: (_, { taskId }) => ({ ...byId(taskId()), body: {} }) },
   signalTask: {
     weight: 4,

@@ -4,6 +4,7 @@ import { findTask } from '../../../src/cluster/queries/views.js';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/util/invariant.js';
+import type { BulkRoute } from '../../../src/protocol/routes/tasks.js';
 import type { JsonRoute } from '../../../src/protocol/routes.js';
 import { item } from '../cluster/replicas.js';
 import type { Entry } from '../cluster/story.js';
@@ -38,9 +39,17 @@ export async function openStory(options: VirtualClusterOptions = {}) {
   const append = (id: string, entry: Entry, seq = 1) =>
     report(id, 'running', { write: { seq, entries: [entry], values: [] } });
 
+  /** Repeats a bulk change with its cursor until nothing is left, and returns the last response. */
+  async function changeAll(route: BulkRoute, body: object, context?: Partial<CallContext>) {
+    let last = await call(route, { body }, context);
+    while (last.cursor !== null)
+      last = await call(route, { body: { ...body, cursor: last.cursor } }, context);
+    return last;
+  }
+
   async function failOver(): Promise<void> {
     sim.crash(sim.leader);
     await sim.until(() => sim.leading?.replica.leadership != null, 'a new leader');
   }
-  return { sim, call, find, getStatus, report, append, failOver };
+  return { sim, call, find, getStatus, report, append, changeAll, failOver };
 }

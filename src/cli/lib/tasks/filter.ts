@@ -24,6 +24,7 @@ export interface FilterFlags {
   handler?: string;
   queue?: string;
   group?: string;
+  withoutGroup?: boolean;
   key?: string;
   label?: string;
   atMostOnce?: boolean;
@@ -31,6 +32,7 @@ export interface FilterFlags {
   since?: string;
   until?: string;
   text?: string;
+  ignoreCase?: boolean;
   fingerprint?: string;
 }
 
@@ -62,6 +64,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--handler <name>', 'only tasks of this handler')
     .option('--queue <name>', 'only tasks of this queue')
     .option('--group <name>', 'only tasks of this group')
+    .addOption(new Option('--without-group', 'only tasks that have no group').conflicts('group'))
     .option('--key <key>', 'only tasks with this unique key')
     .option('--label <NAME=VALUE>', 'only tasks with this label')
     .option('--at-most-once', 'only tasks that have a single attempt, even if their worker is lost')
@@ -80,6 +83,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
       '--text <text>',
       'only tasks with this text in their id, command, input, output or error',
     )
+    .option('--ignore-case', 'let --text also match where upper and lower case differ')
     .option(
       '--fingerprint <id>',
       'only the failed tasks of this error group, or its retrying tasks with --state retrying. quorate failures lists the groups',
@@ -106,7 +110,9 @@ export async function resolveFilter(client: Client, flags: FilterFlags): Promise
 function parseFilter(flags: FilterFlags): Filter {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
-  const { kind, service, fingerprint, atMostOnce, undo } = flags;
+  const { kind, service, fingerprint, atMostOnce, undo, withoutGroup, ignoreCase } = flags;
+  if (ignoreCase === true && text === undefined)
+    throw new UsageError('--ignore-case applies only to --text: give a text to search for');
   if (fingerprint !== undefined && !isFingerprint(fingerprint))
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
@@ -124,6 +130,7 @@ function parseFilter(flags: FilterFlags): Filter {
     handler: parseOptional(parseId, handler, '--handler'),
     queue: parseOptional(parseId, queue, '--queue'),
     group,
+    hasGroup: withoutGroup === true ? false : undefined,
     key,
     label,
     atMostOnce,
@@ -131,6 +138,7 @@ function parseFilter(flags: FilterFlags): Filter {
     since: sinceMs,
     until: until === undefined ? undefined : parseUntil(withUnit(until), sinceMs),
     text,
+    ignoreCase,
     fingerprint,
   });
 }

@@ -2,14 +2,15 @@
  * The common part of the commands `cancel`, `retry`, `update` and `delete`.
  *
  * The user either names tasks by their ids, or selects them with flags such as `--state failed`.
- * Named tasks are changed one by one, with a line of output for each. Selected tasks are changed by
- * the leader if the action has `actOnAll`. Otherwise this process lists them, and changes each
- * task.
+ * Named tasks get a line of output each, in the order of their ids. Selected tasks are changed by
+ * the leader. If the leader's release lacks that call, as during a rolling upgrade, this process
+ * lists the tasks and changes each of them.
  */
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import type { BulkFilter, BulkResult } from '../../../client/tasks/bulk.js';
 import { pluralize } from '../../../model/text/counts.js';
+import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { EXIT, ExitError, formatError, UsageError } from '../../../terminal/exit.js';
 import {
@@ -55,8 +56,8 @@ export interface TaskAction<Flags extends SelectionFlags> {
   readonly done: string;
   /** Example flags, for the help. */
   readonly example: string;
-  /** Lets the leader change all tasks that match. Without it, `act` is called for each. */
-  readonly actOnAll?: (
+  /** Lets the leader change all tasks that match. */
+  readonly actOnAll: (
     client: Client,
     filter: BulkFilter,
     flags: Flags,
@@ -71,8 +72,10 @@ export interface TaskAction<Flags extends SelectionFlags> {
     filter: BulkFilter,
     flags: Flags,
   ) => Promise<BulkResult | null>;
-  /** Called with all given ids, before `act` is called for each. */
-  readonly prepare?: (client: Client, taskIds: string[], flags: Flags) => Promise<void>;
+  /** Returns why a task stays although it matches, if the task's view alone tells that. */
+  readonly findRefusal?: (task: TaskView, filter: Filter) => QuorateError | null;
+  /** Changes the named tasks, and prints a line for each. Default: `actInTurn`. */
+  readonly actOnIds?: (client: Client, taskIds: string[], flags: Flags) => Promise<void>;
   readonly act: (client: Client, taskId: string, flags: Flags) => Promise<TaskView>;
   /** The output line for a task. */
   readonly line: (task: TaskView) => string;
@@ -122,11 +125,22 @@ async function applyToIds<Flags extends SelectionFlags>(
   }
 
   continueOnOutputError(CHANGES_STAY);
-  await action.prepare?.(client, taskIds, flags);
-  await forEachId(taskIds, async (taskId) => {
-    const task = await action.act(client, taskId, flags);
-    printResult(flags, task, action.line);
-  });
+  if (action.actOnIds === undefined) await actInTurn(client, taskIds, action, flags);
+  else await action.actOnIds(client, taskIds, flags);
+}
+
+export const actInTurn = <Flags extends SelectionFlags>(
+  client: Client,
+  taskIds: readonly string[],
+  { act, line }: TaskAction<Flags>,
+  flags: Flags,
+): Promise<void> =>
+  forEachId(taskIds, async (taskId) => printResult(flags, await act(client, taskId, flags), line));
+
+/** A handler for `catch`, for a call that a leader of the previous release does not have. */
+export function nullIfOldLeader(error: unknown): null {
+  if (error instanceof QuorateError && error.code === 'upgradeUnfinished') return null;
+  throw error;
 }
 
 /** Applies the action to all tasks that match, and returns their number. */
@@ -136,27 +150,35 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<number> {
-  const { actOnAll, done } = action;
-  if (flags.dryRun === true) {
-    const tasks = await findTasks(client, filter, { withInputs: true });
-    const preview = await action.preview?.(client, filter, flags);
-    const leftOut = new Set(preview?.leftOut);
+  if (flags.dryRun === true) return previewMatches(client, filter, action, flags);
 
-    printRejections(preview?.rejected ?? []);
-    printDryRun(
-      tasks.filter(({ id }) => !leftOut.has(id)),
-      done,
-      flags,
-    );
-    if (leftOut.size > 0) printStderr(`${pluralize(leftOut.size, 'task')} would be left out`);
-    return tasks.length;
-  }
-  if (actOnAll !== undefined)
-    return followBulk(done, flags, (onProgress) => actOnAll(client, filter, flags, onProgress));
+  const total = await followBulk(action.done, flags, (onProgress) =>
+    action.actOnAll(client, filter, flags, onProgress),
+  ).catch(nullIfOldLeader);
+  return total ?? applyToEach(client, filter, action, flags);
+}
 
-  const tasks = await findTasks(client, filter, { withInputs: false });
-  continueOnOutputError(CHANGES_STAY);
-  await applyToEach(client, tasks, action, flags);
+async function previewMatches<Flags extends SelectionFlags>(
+  client: Client,
+  filter: Filter,
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<number> {
+  const tasks = await findTasks(client, filter, { withInputs: true });
+  const preview = await action.preview?.(client, filter, flags);
+  const refused = tasks.flatMap((task) => {
+    const error = action.findRefusal?.(task, filter);
+    return error ? [{ id: task.id, error }] : [];
+  });
+  const leftOut = new Set([...(preview?.leftOut ?? []), ...refused.map(({ id }) => id)]);
+
+  printRejections([...(preview?.rejected ?? []), ...refused]);
+  printDryRun(
+    tasks.filter(({ id }) => !leftOut.has(id)),
+    action.done,
+    flags,
+  );
+  if (leftOut.size > 0) printStderr(`${pluralize(leftOut.size, 'task')} would be left out`);
   return tasks.length;
 }
 
@@ -196,6 +218,11 @@ async function followBulk(
     );
   }).finally(() => bar?.stop());
 
+  return reportResult(done, flags, result);
+}
+
+/** Returns the number of selected tasks. Throws ExitError if any task was rejected. */
+function reportResult(done: string, flags: SelectionFlags, result: BulkResult): number {
   printRejections(result.rejected);
   const rejected = result.rejected.map(({ id, error }) => ({
     id,
@@ -203,7 +230,10 @@ async function followBulk(
     detail: error.message,
   }));
   if (flags.json === true) printJson({ ...result, rejected });
-  printSummaryAndFailIfRejected(done, result.changed, result.rejectedCount);
+
+  const { changed, rejectedCount } = result;
+  printStderr(`${pluralize(changed, 'task')} ${done}, ${formatCount(rejectedCount)} rejected`);
+  if (rejectedCount > 0) throw new ExitError(EXIT.failed);
   return result.total;
 }
 
@@ -217,30 +247,30 @@ const toProgress = (changed: number, total: number, rejected: number) => ({
   note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
 });
 
-function printSummaryAndFailIfRejected(done: string, changed: number, rejected: number): void {
-  printStderr(`${pluralize(changed, 'task')} ${done}, ${formatCount(rejected)} rejected`);
-  if (rejected > 0) throw new ExitError(EXIT.failed);
-}
-
 async function applyToEach<Flags extends SelectionFlags>(
   client: Client,
-  tasks: readonly TaskView[],
+  filter: Filter,
   action: TaskAction<Flags>,
   flags: Flags,
-): Promise<void> {
+): Promise<number> {
+  const tasks = await findTasks(client, filter, { withInputs: false });
+  const total = tasks.length;
+  const rejected: { id: string; error: QuorateError }[] = [];
   let changed = 0;
-  let rejected = 0;
-  const bar = new ProgressBar(action.done, () => toProgress(changed, tasks.length, rejected));
+  const bar = new ProgressBar(action.done, () => toProgress(changed, total, rejected.length));
 
   await forEachConcurrently(tasks, async (task) => {
     try {
-      const changedTask = await action.act(client, task.id, flags);
+      const refusal = action.findRefusal?.(task, filter);
+      if (refusal) throw refusal;
+      await action.act(client, task.id, flags);
       changed += 1;
-      if (flags.json === true) printJson(changedTask);
     } catch (error) {
-      rejected += 1;
-      if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
+      if (!(error instanceof QuorateError)) throw error;
+      rejected.push({ id: task.id, error });
     }
   }).finally(() => bar.stop());
-  printSummaryAndFailIfRejected(action.done, changed, rejected);
+
+  const result = { total, changed, rejectedCount: rejected.length, rejected };
+  return reportResult(action.done, flags, result);
 }

@@ -8,8 +8,9 @@ import { hasBegun } from '../../../model/tasks/attempts.js';
 import { isCondition, matchesCondition } from '../../../model/tasks/condition.js';
 import { isJob } from '../../../model/tasks/kind.js';
 import type { BodyOf } from '../../../protocol/http.js';
+import { MISSING_BULK_ROUTE } from '../../../protocol/routes/tasks.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
+import { ApiError, callApi } from '../../api.js';
 import { type Caller, toRights } from '../../rights.js';
 import { clusterNow } from '../../text.js';
 import { isRejectedRepeat, write } from '../../write.js';
@@ -28,11 +29,8 @@ export interface TaskAction {
   /** The filters that find the tasks to which this action can apply. */
   readonly lists: readonly { readonly state: string; readonly pendingReason?: PendingReason }[];
   appliesTo(task: TaskView): boolean;
-  /**
-   * Calls the API route that changes many tasks. Only `RUN_NOW` has no such route, because the
-   * order in which its tasks are changed does not matter.
-   */
-  readonly callBulk: ((request: BulkRequest, signal: AbortSignal) => Promise<BulkProgress>) | null;
+  /** Calls the API route that changes many tasks. */
+  callBulk(request: BulkRequest, signal: AbortSignal): Promise<BulkProgress>;
 }
 
 /** Whether a deadline has passed that would still apply to the task after a retry. */
@@ -79,12 +77,17 @@ export const RUN_NOW: TaskAction = {
     { state: 'pending', pendingReason: 'backoff' },
   ],
   appliesTo: (task) => isDelayed(task) && isJob(task),
-  callBulk: null,
+  callBulk: (body, signal) =>
+    write('updateTasks', { body: { ...body, runAt: 'now' } }, signal).catch((error: ApiError) => {
+      throw error.code === 'methodNotAllowed'
+        ? new ApiError('upgradeUnfinished', MISSING_BULK_ROUTE)
+        : error;
+    }),
 };
 
-export async function runNow(id: string, signal?: AbortSignal): Promise<TaskView> {
+export async function runNow(id: string): Promise<TaskView> {
   const params = { id };
-  return write('updateTask', { params, body: { runAt: 'now' } }, signal).catch((error: unknown) => {
+  return write('updateTask', { params, body: { runAt: 'now' } }).catch((error: unknown) => {
     if (isRejectedRepeat(error, 'taskNotPending')) return callApi('getTask', { params });
     throw error;
   });

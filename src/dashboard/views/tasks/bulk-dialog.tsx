@@ -154,7 +154,7 @@ function describeFilter(filter: Filter, sampleError: string | null): string {
 
 const Confirmation = ({
   action,
-  plan: { total, found, skipped, leftOut, isPartial },
+  plan: { total, found, skipped, leftOut },
   selection,
 }: {
   readonly action: TaskAction;
@@ -184,12 +184,6 @@ const Confirmation = ({
     {skipped > 0 && total > 0 && (
       <p class="quiet">
         {pluralize(skipped, 'other task')} cannot be {action.done}, and will not change.
-      </p>
-    )}
-    {isPartial && (
-      <p>
-        One action cannot change more tasks than this. Repeat the action for the remaining tasks, or
-        use the command line.
       </p>
     )}
   </div>

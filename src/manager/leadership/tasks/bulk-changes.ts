@@ -1,7 +1,7 @@
 import type { MonotonicTime } from '../../../model/time.js';
 import type { BulkProgress } from '../../../protocol/schemas/tasks.js';
 
-/** A cancel or retry by filter that is in progress. Such a change takes several API calls. */
+/** A change by filter that is in progress, such as a cancel. Such a change takes several API calls. */
 export interface OpenChange {
   /** How many tasks the change holds in memory. */
   readonly size: number;

@@ -24,7 +24,7 @@ t.test('--after-rollback reaches a single retry, a bulk retry and its dry run', 
   const flags = retry.opts() as never;
 
   await RETRY.act(client, 'order', flags);
-  await RETRY.actOnAll?.(client, { state: 'failed' }, flags, () => {});
+  await RETRY.actOnAll(client, { state: 'failed' }, flags, () => {});
   await RETRY.preview?.(client, { state: 'failed' }, flags);
   t.same(seen, [true, true, true]);
 });

@@ -193,6 +193,11 @@ const TASK_CASES: Record<string, Case> = {
     meanwhile: cancel,
     result: { state: 'cancelled' },
   },
+  retryNamedTasks: {
+    prepare: [task, cancel],
+    send: ({ client }) => client.retryNamed(['a'], {}),
+    meanwhile: cancel,
+  },
   rerunTask: {
     prepare: [task, cancel],
     send: ({ client }) => client.rerun('a'),
@@ -208,6 +213,16 @@ const TASK_CASES: Record<string, Case> = {
   retryTasks: {
     prepare: [task, cancel],
     send: ({ client }) => client.retryTasks({ state: 'cancelled' }),
+    meanwhile: retry,
+  },
+  updateTasks: {
+    prepare: [task],
+    send: ({ client }) => client.updateTasks({ state: 'pending' }, { priority: 1 }),
+    meanwhile: cancel,
+  },
+  deleteTasks: {
+    prepare: [task, cancel],
+    send: ({ client }) => client.deleteTasks({ state: 'cancelled' }),
     meanwhile: retry,
   },
   signalTask: { prepare: [task], send: ({ client }) => client.signal('a', 'go') },

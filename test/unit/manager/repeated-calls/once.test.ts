@@ -68,6 +68,33 @@ for (const [leader, failsOver] of Object.entries(LEADERS)) {
     t.same([await countRuns(cluster, 'a'), await countRuns(cluster, 'b')], [2, 2]);
   });
 
+  t.test(`a bulk delete spares a task that has failed later, with ${leader}`, async (t) => {
+    const cluster = await open(['a', 'b']);
+    const send = () => cluster.client.deleteTasks({ state: 'failed' });
+    const isChanged = () => cluster.state.counts.failed === 0;
+    const repeat = await cluster.loseResponse('deleteTasks', send, { when: isChanged });
+    await cluster.call('submitTask', { body: { id: 'later', run: CRASH, maxAttempts: 1 } });
+    await cluster.elapse(1000);
+    if (failsOver) await cluster.failOver();
+
+    t.match(await repeat(), { total: 2, changed: 2, rejectedCount: 0 });
+    t.equal(cluster.state.counts.failed, 1);
+  });
+
+  t.test(`a bulk update counts a task that has run meanwhile, with ${leader}`, async (t) => {
+    const cluster = await open();
+    await cluster.call('submitTask', {
+      body: { id: 'a', run: CRASH, maxAttempts: 1, delay: '1h' },
+    });
+    const send = () => cluster.client.updateTasks({ ids: ['a'] }, { runAt: 'now' });
+    const isChanged = () => [...cluster.state.tasks.values()][0]?.status.original !== null;
+    const repeat = await cluster.loseResponse('updateTasks', send, { when: isChanged });
+    t.equal(await countRuns(cluster, 'a'), 1);
+    if (failsOver) await cluster.failOver();
+
+    t.match(await repeat(), { total: 1, changed: 1, rejectedCount: 0 });
+  });
+
   for (const name of ['shop', undefined]) {
     const file = name === undefined ? 'a file without a name' : 'an application';
     t.test(`the failing migration of ${file} runs once, with ${leader}`, async (t) => {

@@ -4,6 +4,7 @@
  * leader rebuilds it from the cursor.
  */
 import type { BodyOf } from '../../../../protocol/http.js';
+import type { BulkRoute } from '../../../../protocol/routes/tasks.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
@@ -12,15 +13,16 @@ import type { HandlersOptions } from '../options.js';
 import { requireLeadership } from '../read-consistency.js';
 import { toCancelReason } from '../tasks/cancel-reason.js';
 import { createListSource } from '../tasks/list.js';
+import { parseUpdate } from '../tasks/update.js';
 import { planCancel } from './cancel.js';
 import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.js';
+import { planDelete } from './delete.js';
 import { planRetry } from './retry.js';
 import { Selection } from './selection.js';
+import { planUpdate } from './update.js';
 
-type BulkRoute = 'cancelTasks' | 'retryTasks';
-
-/** Cancel and retry by filter (docs/decisions/code.md#bulk-changes). */
-export function bulkHandlers({ replica, clock }: HandlersOptions) {
+/** Cancel, retry, update and delete by filter (docs/decisions/code.md#bulk-changes). */
+export function bulkHandlers({ replica, clock, config }: HandlersOptions) {
   const source = createListSource(replica, clock);
 
   function getPosition(cursor: string | undefined): Position {
@@ -84,5 +86,11 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
       });
       return advance('retryTasks', body, caller, planner);
     },
+
+    updateTasks: async ({ body }, { caller = null }) =>
+      advance('updateTasks', body, caller, planUpdate(parseUpdate(replica, body))),
+
+    deleteTasks: ({ body }, { caller = null }) =>
+      advance('deleteTasks', body, caller, planDelete(config.limits.retryWindowMs)),
   });
 }

@@ -1,9 +1,9 @@
 /**
- * Carries out a cancel or retry by filter, such as for 100,000 pending tasks of one queue. The
+ * Carries out a change by filter, such as a cancel of 100,000 pending tasks of one queue. The
  * client repeats its call with the latest cursor until no cursor is returned.
  *
- * 1. The first calls search for the tasks, which are called the targets. A planner (cancel.ts or
- *    retry.ts) puts the targets in order.
+ * 1. The first calls search for the tasks, which are called the targets. A planner, such as
+ *    cancel.ts, puts the targets in order.
  * 2. Each later call changes one slice of the targets with a single proposal.
  *
  * The targets exist only in the leader's memory. So a new leader searches again, and the cursor
@@ -13,6 +13,7 @@
 import type { Command, Outcome } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task, TaskState } from '../../../../model/task.js';
+import { must } from '../../../../model/util/invariant.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Clock } from '../../../../shared/clock.js';
@@ -24,7 +25,10 @@ import { requireLeadership } from '../read-consistency.js';
 import type { Search, Selection, Start } from './selection.js';
 
 /** skipped: the change no longer applies to the task. An error: the change was rejected. */
-type Verdict = 'changed' | 'skipped' | QuorateError;
+export type Verdict = 'changed' | 'skipped' | QuorateError;
+/** Changes a task that needs several proposals. If this rejects, the whole slice is tried again. */
+type Procedure = () => Promise<Verdict>;
+type Decision = Command | Procedure | Verdict;
 
 /** One selected task. */
 export interface Target {
@@ -34,11 +38,13 @@ export interface Target {
   /** Whether no task may start between the change of this target and the change of the next. */
   readonly holdsPlacement?: boolean;
   /** Checks the task just before the proposal. Returns a verdict if the task needs no command. */
-  decide(): Command | Verdict;
+  decide(): Decision;
+  /** Returns a verdict if this outcome of the command is no rejection for the user, or else null. */
+  judge?(outcome: Outcome): Verdict | null;
   onRejected?(error: QuorateError): void;
 }
 
-/** What differs between a cancel and a retry. */
+/** What differs between the kinds of change. */
 export interface Plan {
   /**
    * The tasks in the order in which they must be changed. A null stands for a step that found no
@@ -49,6 +55,8 @@ export interface Plan {
   readonly maxChangedBefore: number;
   /** The tasks that the search has found, but that are no targets, each with the reason. */
   readonly leftOut?: ReadonlyMap<TaskId, Refusal>;
+  /** Called after each slice. */
+  onChanged?(ids: ReadonlySet<TaskId>): void;
 }
 
 export type Refusal = Pick<QuorateError, 'code' | 'message'>;
@@ -90,7 +98,7 @@ const MAX_SLICE_VISITS = 20_000;
 /** Further rejections are only counted. */
 const MAX_LISTED_REJECTIONS = 100;
 
-/** A cancel or retry by filter. It searches first, and then changes one slice in each call. */
+/** A change by filter. It searches first, and then changes one slice in each call. */
 export class BulkChange implements OpenChange {
   /** How many targets the search has found. */
   size = 0;
@@ -212,37 +220,54 @@ export class BulkChange implements OpenChange {
   }
 
   async #changeSlice(): Promise<void> {
-    const decided = this.#slice.map((target) => ({ target, decision: target.decide() }));
-    const commands = decided.map(({ decision }) => decision).filter(isCommand);
-    let outcomes: readonly Outcome[] = [];
-    if (commands.length > 0) {
-      const proposed = commands.map((command) => withCaller(command, this.#selection.caller));
-      const bytes = this.#slice.reduce((sum, target) => sum + target.bytes, 0);
-      outcomes = await this.#selection.replica.propose(proposed, bytes);
-    }
-
+    const slice = this.#slice;
+    const verdicts = await this.#carryOut(slice);
     this.#slice = [];
-    this.#settled += decided.length;
+    this.#settled += slice.length;
 
-    // There is one outcome for each command, in the same order.
-    const remainingOutcomes = [...outcomes];
-    for (const { target, decision } of decided) {
-      const verdict = isCommand(decision)
-        ? this.#judge(decision, remainingOutcomes.shift())
-        : decision;
-      if (verdict === 'changed') this.#changed++;
+    const changedIds = new Set<TaskId>();
+    for (const [index, target] of slice.entries()) {
+      const verdict = must(verdicts[index], 'each target has a verdict');
+      if (verdict === 'changed') changedIds.add(target.id);
       else if (verdict !== 'skipped') {
         this.#reject(target.id, verdict);
         target.onRejected?.(verdict);
       }
     }
+    this.#changed += changedIds.size;
+    this.#plan?.onChanged?.(changedIds);
   }
 
-  #judge(command: Command, outcome: Outcome | undefined): Verdict {
-    if (outcome?.code === 'taskFinished')
+  /** Proposes the commands of a slice together, and then runs its procedures side by side. */
+  async #carryOut(slice: readonly Target[]): Promise<Verdict[]> {
+    const { replica, caller } = this.#selection;
+    const decided = slice.map((target) => ({ target, decision: target.decide() }));
+    const commands = decided.map(({ decision }) => decision).filter(isCommand);
+    let outcomes: readonly Outcome[] = [];
+    if (commands.length > 0) {
+      const proposed = commands.map((command) => withCaller(command, caller));
+      const bytes = slice.reduce((sum, target) => sum + target.bytes, 0);
+      outcomes = await replica.propose(proposed, bytes);
+    }
+
+    // There is one outcome for each command, in the same order.
+    let position = 0;
+    const verdicts = decided.map(({ target, decision }) => {
+      if (typeof decision === 'function') return decision();
+      if (!isCommand(decision)) return decision;
+      const outcome = must(outcomes[position++], 'each command has an outcome');
+      return target.judge?.(outcome) ?? this.#judge(decision, outcome);
+    });
+    // After a failure, no procedure may still be running when the slice is tried again.
+    await Promise.allSettled(verdicts.filter((verdict) => verdict instanceof Promise));
+    return Promise.all(verdicts);
+  }
+
+  #judge(command: Command, outcome: Outcome): Verdict {
+    if (outcome.code === 'taskFinished')
       return outcome.state === 'cancelled' ? 'changed' : 'skipped';
     // The task was waiting on a worker (prefetched), and started before the cancel was committed.
-    if (outcome?.code === 'stale' && command.type === 'cancel') return 'skipped';
+    if (outcome.code === 'stale' && command.type === 'cancel') return 'skipped';
 
     const { replica, caller } = this.#selection;
     try {
@@ -261,7 +286,7 @@ export class BulkChange implements OpenChange {
   }
 }
 
-const isCommand = (decision: Command | Verdict): decision is Command =>
+const isCommand = (decision: Decision): decision is Command =>
   typeof decision === 'object' && !(decision instanceof QuorateError);
 
 function takeSlice(targets: Plan['targets']): Target[] {

@@ -32,16 +32,14 @@ import type { TaskId } from '../../../../model/ids.js';
 import { queueOf } from '../../../../model/queue.js';
 import type { Task } from '../../../../model/task.js';
 import { getCause } from '../../../../model/workflow.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { QuorateError } from '../../../../protocol/errors.js';
 import { withCaller } from '../propose.js';
 import { describeRejection } from '../rejections.js';
 import type { Planner, Refusal, Target } from './change.js';
 import { OutdatedTasks } from './outdated.js';
-import type { Search, Selection } from './selection.js';
+import { requireRoom, type Search, type Selection } from './selection.js';
 
 const STATES = ['failed', 'cancelled'] as const;
-/** Finished tasks are on disk, so nothing else bounds the memory of their selection. */
-const MAX_TASKS = 500_000;
 /** Checking the ancestors of a workflow reads several records. */
 const WORKFLOWS_PER_PAGE = 20;
 
@@ -54,6 +52,7 @@ interface Found {
   readonly revision: number;
   /** The task's number in the order of submits and retries. Each retry gives it a higher number. */
   readonly queuedSeq: number;
+  readonly finishedSeq: number;
   readonly bytes: number;
   /** The task's queue and group, or null unless that group runs its tasks in order. */
   readonly orderedGroup: string | null;
@@ -78,11 +77,7 @@ export const planRetry = (requested: Options): Planner =>
       const { id, queuedSeq, submitted } = task;
       const finishedAfterStart = task.status.finishedSeq > start.finishedSeq;
       if (finishedAfterStart || found.has(id)) return;
-      if (found.size === MAX_TASKS)
-        throw fieldError(
-          ['filter'],
-          `it matches more than ${MAX_TASKS} tasks: retry one queue at a time, or the oldest with until`,
-        );
+      requireRoom(found.size, 'retry');
 
       const isOrdered = isInOrderedGroup(replica.state.queues, task);
       const orderedGroup = isOrdered ? `${queueOf(task)}/${task.own.group}` : null;
@@ -91,6 +86,7 @@ export const planRetry = (requested: Options): Planner =>
         id,
         revision,
         queuedSeq,
+        finishedSeq: task.status.finishedSeq,
         bytes: taskBytes(task),
         orderedGroup,
         workflow: findWorkflowToCheck(task, options.fresh === true),
@@ -217,7 +213,8 @@ function* listTargets(
       decide() {
         // The task may have been retried meanwhile, such as along with another task of its
         // workflow.
-        const current = selection.find(id);
+        const isUnchanged = selection.findFinishedSlot(id)?.finishedSeq === task.finishedSeq;
+        const current = isUnchanged ? null : selection.find(id);
         if (current !== null && current.queuedSeq !== queuedSeq) return 'changed';
 
         // Since the search, a parent may have given up on the task, or a newer task may have come.

@@ -1,5 +1,5 @@
 /**
- * Finds the tasks for a cancel or retry by filter. Prefetched tasks need special care: such a task
+ * Finds the tasks for a bulk change. Prefetched tasks need special care: such a task
  * is already assigned to a worker, but still waits there for a free slot, so a user regards it as
  * pending.
  */
@@ -9,6 +9,11 @@ import { findTask } from '../../../../cluster/queries/views.js';
 import { isInPausedGroup } from '../../../../cluster/state/queues/groups.js';
 import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
+import {
+  type FinishedReader,
+  findCachedSlot,
+  type Slot,
+} from '../../../../cluster/state/tasks/finished.js';
 import { canSee, scopeOf } from '../../../../model/access/scope.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import type { FullTask, Task, TaskState } from '../../../../model/task.js';
@@ -43,6 +48,18 @@ const PAGE_SIZE = 1000;
 /** Finding a finished task by its id reads a record. */
 const IDS_PER_PAGE = 100;
 
+/** Finished tasks are on disk, so nothing else bounds the memory of their selection. */
+const MAX_FINISHED_TASKS = 500_000;
+
+/** Throws QuorateError invalidRequest if a selection of finished tasks cannot take another one. */
+export function requireRoom(selected: number, verb: 'retry' | 'delete'): void {
+  if (selected < MAX_FINISHED_TASKS) return;
+  throw fieldError(
+    ['filter'],
+    `it matches more than ${MAX_FINISHED_TASKS} tasks: ${verb} one queue at a time, or the oldest with until`,
+  );
+}
+
 /** Finds the tasks that match the filter of a bulk change, within the caller's scope. */
 export class Selection {
   readonly replica: Replica;
@@ -53,6 +70,8 @@ export class Selection {
   readonly missing = new Set<string>();
   readonly #source: ListSource;
   readonly #filter: Filter;
+  /** PERF: neighbouring tasks share a pack. The packs stay valid until the next log entry. */
+  #reader: (FinishedReader & { readonly revision: number }) | null = null;
 
   /** Throws QuorateError invalidRequest. */
   constructor(
@@ -62,7 +81,8 @@ export class Selection {
     caller: Caller | null,
     start: Start,
   ) {
-    const fields = Object.keys(filter).length;
+    // `ignoreCase` only changes the meaning of `text`, and so narrows nothing.
+    const fields = Object.keys(filter).filter((name) => name !== 'ignoreCase').length;
     if (fields === 0) throw fieldError(['filter'], 'it is empty: for all tasks, give a state');
     if (filter.ids !== undefined && fields > 1)
       throw fieldError(['filter'], 'give either ids or other fields, not both');
@@ -84,13 +104,30 @@ export class Selection {
     return state === 'pending' && nodeId === null && !isRetrying;
   }
 
+  /** Whether the filter names its tasks. */
+  get hasIds(): boolean {
+    return this.#filter.ids !== undefined;
+  }
+
   find(id: TaskId): Task | null {
-    return findTask(this.replica.state, id, this.replica.finished);
+    const { state, finished: lookup } = this.replica;
+    if (state.tasks.has(id)) return findTask(state, id, lookup);
+    return this.findFinishedSlot(id)?.getTask() ?? null;
+  }
+
+  /** Null if the task is unfinished or gone. PERF: unlike `find`, this does not decode the task. */
+  findFinishedSlot(id: TaskId): Slot | null {
+    const { state, finished: lookup } = this.replica;
+    const { revision } = state;
+    if (this.#reader?.revision !== revision) this.#reader = { state, lookup, revision };
+    const slot = findCachedSlot(this.#reader, id);
+    return slot === null || slot.isDeleted ? null : slot;
   }
 
   /**
-   * Visits the matches that are in one of these states. A task may be visited twice. The `states`
-   * are either all unfinished states (for a cancel), or only finished states (for a retry).
+   * Visits the matches that are in one of these states. A task may be visited twice. Unless the
+   * filter has ids, the `states` are either all finished, or include `pending`, in which case every
+   * unfinished match is visited.
    */
   async *visitMatches(states: readonly TaskState[], visit: Visit): Search {
     const { ids, fingerprint } = this.#filter;

@@ -13,8 +13,9 @@ import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow, requireSuccess, withCaller } from '../propose.js';
+import { COMMAND_BYTES, proposeOrThrow, requireSuccess, withCaller } from '../propose.js';
 import { requireLeadership, requireTask } from '../read-consistency.js';
+import { ChildIndex } from './child-index.js';
 import { type Descendant, DescendantSearch } from './descendants.js';
 
 export function deleteHandlers({ replica, config }: HandlersOptions) {
@@ -24,46 +25,56 @@ export function deleteHandlers({ replica, config }: HandlersOptions) {
     deleteTask: async ({ params: { id } }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, id, caller);
-      const command: Command = { type: 'deleteTask', taskId: task.id, retryWindowMs };
-      const generations = await findDeletable(replica, task, command, caller);
-
-      const { nodeFailures } = requireLeadership(replica);
-      const ids = new Set([task, ...generations.flat()].map((each) => each.id));
-      nodeFailures.forgetErrors(ids, replica.state);
-
-      const purge = async (tasks: readonly Descendant[], options: object): Promise<void> => {
-        const sorted = tasks.map(({ finishedSeq }) => finishedSeq).sort((a, b) => a - b);
-        for (let from = 0; from < sorted.length; from += MAX_PURGED_TASKS) {
-          const seqs = sorted.slice(from, from + MAX_PURGED_TASKS);
-          // With `upTo: 0`, only the tasks in `seqs` are purged.
-          await proposeOrThrow(
-            replica,
-            { type: 'purge', upTo: 0, seqs, retryWindowMs, ...options },
-            caller,
-          );
-        }
-      };
-
-      if (hasRule(replica.state, 'deletedDescendants')) {
-        // Each task goes before its parent, so that a repeated call finds whatever is left.
-        for (const tasks of generations.toReversed()) await purge(tasks, { rootId: task.id });
-        return { revision: (await proposeOrThrow(replica, command, caller)).revision };
-      }
-
-      // A plain purge keeps the data of a task for as long as the task's parent exists.
-      const { revision } = await proposeOrThrow(replica, command, caller);
-      for (const tasks of generations) await purge(tasks, {});
-      return { revision };
+      const index = new ChildIndex(replica, task.submitted.at);
+      return { revision: await deleteFamily({ replica, caller, retryWindowMs, index }, task) };
     },
   });
 }
 
+export interface Deletion {
+  readonly replica: Replica;
+  readonly caller: Caller | null;
+  readonly retryWindowMs: number;
+  readonly index: ChildIndex;
+}
+
+/** Deletes a task with its descendants, and returns the revision. Throws QuorateError. */
+export async function deleteFamily(deletion: Deletion, task: Task): Promise<number> {
+  const { replica, caller, retryWindowMs } = deletion;
+  const command: Command = { type: 'deleteTask', taskId: task.id, retryWindowMs };
+  const generations = await findDeletable(deletion, task, command);
+
+  const { nodeFailures } = requireLeadership(replica);
+  const ids = new Set([task, ...generations.flat()].map((each) => each.id));
+  nodeFailures.forgetErrors(ids, replica.state);
+
+  const purge = async (tasks: readonly Descendant[], options: object): Promise<void> => {
+    const sorted = tasks.map(({ finishedSeq }) => finishedSeq).sort((a, b) => a - b);
+    for (let from = 0; from < sorted.length; from += MAX_PURGED_TASKS) {
+      const seqs = sorted.slice(from, from + MAX_PURGED_TASKS);
+      // With `upTo: 0`, only the tasks in `seqs` are purged.
+      const purgeCommand: Command = { type: 'purge', upTo: 0, seqs, retryWindowMs, ...options };
+      await proposeOrThrow(replica, purgeCommand, caller, COMMAND_BYTES * seqs.length);
+    }
+  };
+
+  if (hasRule(replica.state, 'deletedDescendants')) {
+    // Each task goes before its parent, so that a repeated call finds whatever is left.
+    for (const tasks of generations.toReversed()) await purge(tasks, { rootId: task.id });
+    return (await proposeOrThrow(replica, command, caller)).revision;
+  }
+
+  // A plain purge keeps the data of a task for as long as the task's parent exists.
+  const { revision } = await proposeOrThrow(replica, command, caller);
+  for (const tasks of generations) await purge(tasks, {});
+  return revision;
+}
+
 /** Returns the descendants that go with the task. Throws unless all of them can be deleted. */
 async function findDeletable(
-  replica: Replica,
+  { replica, caller, index }: Deletion,
   root: Task,
   command: Command,
-  caller: Caller | null,
 ): Promise<Descendant[][]> {
   const limited = withCaller(command, caller);
   const denial = checkPermission({ state: replica.state, lookup: replica.finished }, limited);
@@ -75,9 +86,6 @@ async function findDeletable(
       { replica, command, caller },
     );
   }
-
-  // Deleting a child by itself would drop the history that the undo of its parent reads.
-  const holdsChildren = root.own.links?.owner !== undefined;
 
   const check = (task: Task): void => {
     const isAllowed =
@@ -94,11 +102,11 @@ async function findDeletable(
         `deleting task ${root.id} also deletes its descendant ${task.id}, which has not finished: wait for that task, or cancel it first`,
       );
     // Such a member cannot simply stay, because it can be undone only while its workflow exists.
-    if (!holdsChildren && getUndoState(task) === 'outstanding')
+    if (getUndoState(task) === 'outstanding')
       throw new QuorateError(
         'taskNotFinished',
         `deleting workflow ${root.id} also deletes its member ${task.id}, whose undoing is outstanding: undo that task first, or delete it if you have undone its work by hand`,
       );
   };
-  return new DescendantSearch(replica, root, check).run();
+  return new DescendantSearch(replica, index, root, check).run();
 }

@@ -1,51 +1,59 @@
 /*
  * Finds what a delete removes together with a task: the members of a workflow, the children of a
  * handler, and so on. The children of one `runChildren` form a workflow, whose *owner* is the parent.
- * A parent forgets those workflows when it continues as new or starts afresh, so they are searched
- * for by their owner.
+ * Two links lead to those children, and either may be missing:
+ *
+ * - The workflow names its owner (child-index.ts). But retention may have removed the workflow.
+ * - The parent's history names the workflow. But a parent forgets its history when it continues as
+ *   new or starts afresh.
  */
 
-import { listMembers } from '../../../../cluster/queries/workflows/workflows.js';
-import {
-  findHead,
-  findRemains,
-  OR_NEWER,
-  readPackIf,
-  Slot,
-} from '../../../../cluster/state/tasks/finished.js';
-import type { SlotGroup } from '../../../../cluster/state/tasks/pack-header.js';
-import type { TaskId } from '../../../../model/ids.js';
+import { findTaskOrRemains, listMembers } from '../../../../cluster/queries/workflows/workflows.js';
+import { countRows, readRow } from '../../../../cluster/state/steps/records.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
 import { getUndoState } from '../../../../model/steps/undo.js';
 import type { Task } from '../../../../model/task.js';
-import { addTo } from '../../../../model/util/multimap.js';
 import type { Replica } from '../../../replica/replica.js';
-import { requireLeadership } from '../read-consistency.js';
+import { type ChildIndex, createReader, pauseSearch } from './child-index.js';
 
 /** The work between two pauses. A member counts as one unit. */
 const UNITS_PER_SLICE = 500;
-const UNITS_PER_PACK = 32;
-
-/** What remains of a purged task has lost its kind. */
-const mayBeWorkflow = ({ kind, state }: SlotGroup): boolean =>
-  state === 'deleted' || (kind === 'workflow' && state !== 'retried');
+const UNITS_PER_RECORD = 32;
+const CHILDREN = { areChildren: true };
 
 export interface Descendant {
   readonly id: TaskId;
   readonly finishedSeq: number;
 }
 
+/** A null `task` was removed earlier, but its children may be left. */
+interface Member {
+  readonly id: TaskId;
+  readonly task: Task | null;
+}
+
+/** Returns the next UNITS_PER_SLICE members, or fewer at the end. */
+type ReadMembers = (from: number) => Member[];
+
+/** A digest has lost its history. A new history raises the generation. */
+export const mayHaveDescendants = ({ options, own, status }: Task): boolean =>
+  options.kind === 'workflow' ||
+  own.links?.isDigest === true ||
+  status.history !== null ||
+  status.generation > 0;
+
 export class DescendantSearch {
   readonly #replica: Replica;
+  readonly #index: ChildIndex;
   readonly #root: Task;
   readonly #check: (task: Task) => void;
   readonly #generations: Descendant[][] = [];
-  /** The finished workflows of children, by owner. Null until a task may have had children. */
-  #byOwner: Map<TaskId, Set<TaskId>> | null = null;
   #units = 0;
 
   /** `check` is called for each descendant that is to be deleted, and may throw. */
-  constructor(replica: Replica, root: Task, check: (task: Task) => void) {
+  constructor(replica: Replica, index: ChildIndex, root: Task, check: (task: Task) => void) {
     this.#replica = replica;
+    this.#index = index;
     this.#root = root;
     this.#check = check;
   }
@@ -56,34 +64,61 @@ export class DescendantSearch {
     return this.#generations;
   }
 
-  /** A null `task` was removed earlier, but its children may be left. */
   async #visitBelow(id: TaskId, task: Task | null, depth: number): Promise<void> {
+    if (task !== null && !mayHaveDescendants(task)) return;
     if (task?.options.kind === 'workflow') {
-      await this.#visitMembers(task, depth);
+      await this.#visitMembers(this.#readMembersOf(task), depth, { areChildren: false });
       return;
     }
 
-    // A digest has lost its history. A new history raises the generation.
-    const mayHaveChildren =
-      task === null ||
-      task.own.links?.isDigest ||
-      task.status.history !== null ||
-      task.status.generation > 0;
-    if (!mayHaveChildren) return;
-
-    for (const workflow of await this.#listOwned(id)) {
-      const isNeededForUndo = await this.#visitMembers(workflow, depth + 1);
-      if (!isNeededForUndo) this.#add(workflow, depth);
+    for (const workflowId of await this.#listWorkflows(id)) {
+      await this.#spend(UNITS_PER_RECORD);
+      await this.#visitChildren(id, workflowId, depth);
     }
   }
 
+  /** The ids of the workflows that may hold children of this task. */
+  async #listWorkflows(ownerId: TaskId): Promise<Set<TaskId>> {
+    const ids = new Set(await this.#index.listOwned(ownerId));
+    for (const { id } of this.#replica.state.histories.children.get(ownerId) ?? []) ids.add(id);
+
+    // The history is read without a pause, during which another call could delete it.
+    const reader = createReader(this.#replica);
+    const owner = findTaskOrRemains(reader, ownerId);
+    const history = owner !== null && this.#isInFamily(owner) ? owner.status.history : null;
+    for (let row = 0; history !== null && row < countRows(history, 'children'); row++)
+      ids.add(readRow(reader, history, 'children', row).workflowId);
+    return ids;
+  }
+
+  async #visitChildren(ownerId: TaskId, workflowId: TaskId, depth: number): Promise<void> {
+    const workflow = findTaskOrRemains(createReader(this.#replica), workflowId);
+    if (workflow === null) {
+      const count = await this.#index.countChildren(workflowId);
+      await this.#visitMembers(this.#readOrphans(workflowId, count), depth + 1, CHILDREN);
+      return;
+    }
+
+    if (workflow.own.links?.owner !== ownerId || !this.#isInFamily(workflow)) return;
+    const owesUndo = await this.#visitMembers(this.#readMembersOf(workflow), depth + 1, CHILDREN);
+    if (!owesUndo) this.#add(workflow, depth);
+  }
+
+  /** Older tasks belong to an earlier task with the root's id. */
+  #isInFamily({ submitted }: Task): boolean {
+    return submitted.revision >= this.#root.submitted.revision;
+  }
+
   /** Returns whether a child stays, because it owes an undo. Such a child keeps its own children. */
-  async #visitMembers(workflow: Task, depth: number): Promise<boolean> {
-    const areChildren = workflow.own.links?.owner !== undefined && workflow.id !== this.#root.id;
+  async #visitMembers(
+    readMembers: ReadMembers,
+    depth: number,
+    { areChildren }: { readonly areChildren: boolean },
+  ): Promise<boolean> {
     let owesUndo = false;
 
     for (let from = 0, isAtEnd = false; !isAtEnd; ) {
-      const members = this.#readMembers(workflow, from);
+      const members = readMembers(from);
       from += members.length;
       isAtEnd = members.length < UNITS_PER_SLICE;
       await this.#spend(members.length + 1);
@@ -100,12 +135,26 @@ export class DescendantSearch {
     return owesUndo;
   }
 
-  #readMembers(workflow: Task, from: number) {
-    const members: { readonly id: TaskId; readonly task: Task | null }[] = [];
-    for (const member of listMembers(this.#createReader(), workflow, from)) {
-      if (members.push(member) === UNITS_PER_SLICE) break;
-    }
-    return members;
+  #readMembersOf(workflow: Task): ReadMembers {
+    return (from) => {
+      const members: Member[] = [];
+      for (const member of listMembers(createReader(this.#replica), workflow, from)) {
+        if (members.push(member) === UNITS_PER_SLICE) break;
+      }
+      return members;
+    };
+  }
+
+  /** The children of a workflow that is gone. The id of a child ends in its index. */
+  #readOrphans(workflowId: TaskId, count: number): ReadMembers {
+    return (from) => {
+      const reader = createReader(this.#replica);
+      return Array.from({ length: Math.min(count - from, UNITS_PER_SLICE) }, (_, offset) => {
+        const id = taskId(`${workflowId}:${from + offset}`);
+        const task = findTaskOrRemains(reader, id);
+        return { id, task: task?.own.links?.parent === workflowId ? task : null };
+      });
+    };
   }
 
   #add(task: Task, depth: number): void {
@@ -114,50 +163,10 @@ export class DescendantSearch {
     this.#generations[depth]?.push({ id: task.id, finishedSeq: task.status.finishedSeq });
   }
 
-  async #listOwned(ownerId: TaskId): Promise<Task[]> {
-    this.#byOwner ??= await this.#indexOwners();
-
-    const owned: Task[] = [...(this.#replica.state.histories.children.get(ownerId) ?? [])];
-    for (const id of this.#byOwner.get(ownerId) ?? []) {
-      const workflow = findRemains(this.#createReader(), id);
-      if (workflow !== null) owned.push(workflow);
-      await this.#spend(UNITS_PER_PACK);
-    }
-    // Older workflows belong to an earlier task with the same id.
-    return owned.filter(({ submitted }) => submitted.revision >= this.#root.submitted.revision);
-  }
-
-  async #indexOwners(): Promise<Map<TaskId, Set<TaskId>>> {
-    const byOwner = new Map<TaskId, Set<TaskId>>();
-    const findNext = (seq: number) => findHead(this.#replica.state.finished, seq, OR_NEWER);
-
-    for (let head = findNext(1); head !== null; head = findNext(head.last + 1)) {
-      const isTooOld = head.untilMs < this.#root.submitted.at;
-      if (isTooOld || !head.groups.some(mayBeWorkflow)) continue;
-
-      const { state, lookup } = this.#createReader();
-      const pack = readPackIf(state.finished, head.first, lookup, (lines) =>
-        lines.includes('"owner"'),
-      );
-      for (let offset = 0; pack !== null && offset < pack.header.ids.length; offset++) {
-        const slot = new Slot(pack, offset);
-        const owner = mayBeWorkflow(slot) && slot.getTask().own.links?.owner;
-        if (owner) addTo(byOwner, owner, slot.id);
-      }
-      await this.#spend(UNITS_PER_PACK);
-    }
-    return byOwner;
-  }
-
   async #spend(units: number): Promise<void> {
     this.#units += units;
     if (this.#units < UNITS_PER_SLICE) return;
     this.#units = 0;
-    await this.#replica.work.yield('request');
-    requireLeadership(this.#replica);
-  }
-
-  #createReader() {
-    return { state: this.#replica.state, lookup: this.#replica.finished };
+    await pauseSearch(this.#replica);
   }
 }

@@ -1,56 +1,42 @@
 /** The routes that submit, read and change tasks. bulk/ changes many tasks by a filter. */
 
-import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { listUnusedSignals } from '../../../../cluster/queries/steps/history.js';
 import { checkpointViews } from '../../../../cluster/queries/steps/views.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import { canSee, inScope, scopeOf } from '../../../../model/access/scope.js';
-import type { Command, CommandOf } from '../../../../model/command.js';
-import { getCorrectedMs, toOptionTime } from '../../../../model/dates.js';
+import type { Command } from '../../../../model/command.js';
 import { taskId as toTaskId } from '../../../../model/ids.js';
-import { TIME_ADVICE } from '../../../../model/options/types.js';
-import type { Call } from '../../../../model/repeated-call.js';
 import { MAX_HISTORY_BYTES } from '../../../../model/steps/history.js';
 import { isLongName, LONG_NAME_TOO_EARLY } from '../../../../model/steps/names.js';
 import type { Task } from '../../../../model/task.js';
 import type { WallTime } from '../../../../model/time.js';
 import { hasRule } from '../../../../model/versions.js';
-import { getCause } from '../../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../../protocol/schemas/tasks.js';
 import { explain } from '../../../../scheduler/explain/explain.js';
 import type { Replica } from '../../../replica/replica.js';
 import { tooManyCalls } from '../../../shared/errors.js';
 import { weighPackReads } from '../../../shared/pack-reads.js';
-import type { Caller } from '../../../shared/roles.js';
 import { measureValue } from '../../../shared/value-size.js';
 import { toDate } from '../../../summaries/services.js';
 import { TaskIds } from '../../../tasks/ids.js';
-import { requireDuration, timeMs } from '../../../tasks/options.js';
+import { requireDuration } from '../../../tasks/options.js';
 import { type CallContext, implement } from '../../api.js';
 import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
-import {
-  proposeForRevision,
-  proposeOne,
-  proposeOrThrow,
-  requireSuccess,
-  withCaller,
-} from '../propose.js';
+import { proposeForRevision, proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.js';
-import { findRecordedCall, identifyCall } from '../repeated-calls.js';
-import { listOrRetryDependents } from '../workflows/cascades.js';
 import { toCancelReason } from './cancel-reason.js';
 import { taskFilter } from './filter.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list.js';
 import { rerunTask } from './rerun.js';
+import { retryHandlers } from './retry.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
+import { checkUpdatable, parseUpdate } from './update.js';
 import { createWaitTest, endsWait, readTaskView, toTaskView } from './view.js';
 
 const MAX_CHECKPOINT_ROWS = 1000;
-/** The `runAt` of a task that may start at once. */
-const RUN_NOW = 0;
 const NON_BASE64_CHARACTER = /[^\w+/=\r\n-]/;
 
 /** `2026-12-24 17:00:00` */
@@ -61,6 +47,7 @@ export const taskHandlers = (options: HandlersOptions) => ({
   ...submitHandlers(options),
   ...readHandlers(options),
   ...changeHandlers(options),
+  ...retryHandlers(options),
   ...stepHandlers(options),
 });
 
@@ -192,31 +179,7 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
   });
 }
 
-/** Makes the check that `apply` leaves out until an upgrade is finished. */
-function requireNoRollback(
-  replica: Replica,
-  task: Task,
-  command: CommandOf<'retry'>,
-  caller: Caller | null,
-): void {
-  const { state, finished: lookup } = replica;
-  if (hasRule(state, 'retriesAfterRollback')) return;
-  const rejection = checkRollback({ state, lookup }, task, withCaller(command, caller));
-  if (rejection !== null) requireSuccess(rejection, { replica, command, caller });
-}
-
 function changeHandlers({ replica }: HandlersOptions) {
-  /** The calls that are still busy with the dependents of a retried task, by their keys. */
-  const cascades = new Map<string, Promise<string[]>>();
-
-  /** A long cascade can outlast its try. The repeat must not retry the same tasks beside it. */
-  function joinOrBegin(call: Call | undefined, begin: () => Promise<string[]>): Promise<string[]> {
-    if (call === undefined) return begin();
-    const cascade = cascades.get(call.key) ?? begin().finally(() => cascades.delete(call.key));
-    cascades.set(call.key, cascade);
-    return cascade;
-  }
-
   return implement({
     cancelTask: async ({ params, body }, { caller }) => {
       // The task's size counts for this proposal, because a cancel writes it again as a finished
@@ -239,78 +202,13 @@ function changeHandlers({ replica }: HandlersOptions) {
       return getView(replica, caller, params.id);
     },
 
-    retryTask: async ({ params, query }, context) => {
-      await replica.read();
-      const { caller = null } = context;
-      const task = requireTask(replica, params.id, caller);
-      const { abortedSteps } = query;
-      const call = identifyCall(context, `retry ${task.id}`);
-      const cause = getCause(task) ?? task.id;
-
-      const retriesDependents = query.dependents === 'retry';
-      const rollbackChoice = query.afterRollback === true && ({ afterRollback: true } as const);
-      const command: CommandOf<'retry'> = {
-        type: 'retry',
-        taskId: task.id,
-        ...(retriesDependents && { dependents: true }),
-        ...(query.checkpoints === 'drop' && { fresh: true }),
-        ...(abortedSteps && { abortedSteps }),
-        ...rollbackChoice,
-        ...(call && { call: { ...call, cause } }),
-      };
-      if (!findRecordedCall(replica, call)) requireNoRollback(replica, task, command, caller);
-      const outcome = await proposeOne(replica, command, caller, taskBytes(task));
-      const hadSucceeded = outcome.code === 'taskFinished';
-      if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
-
-      const view = getView(replica, caller, params.id);
-      // A failover may have interrupted an earlier try between the task and its dependents. The
-      // repeat then continues with the dependents that had ended before that try.
-      const recorded = findRecordedCall(replica, call);
-      const retry = {
-        taskId: task.id,
-        cause: recorded?.cause ?? cause,
-        lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
-        ...rollbackChoice,
-      };
-      const dependents = await joinOrBegin(call, () =>
-        listOrRetryDependents(replica, retry, retriesDependents, caller),
-      );
-      // A task that has succeeded is no error if dependents were retried: an earlier retry of the
-      // task may have left them out.
-      const hasRetriedDependents = retriesDependents && dependents.length > 0;
-      if (hadSucceeded && !hasRetriedDependents)
-        requireSuccess(outcome, { replica, command, caller });
-      return dependents.length === 0 ? view : { ...view, dependents };
-    },
-
-    updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
-      if (priority === undefined && runAt === undefined)
-        throw fieldError([], 'give priority, runAt or both');
-      const dateMs = runAt === undefined || runAt === 'now' ? RUN_NOW : timeMs(runAt);
-      if (Number.isNaN(dateMs))
-        throw fieldError(
-          ['runAt'],
-          `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
-        );
-
+    updateTask: async ({ params: { id }, body }, { caller }) => {
+      const toCommand = parseUpdate(replica, body);
       const task = replica.state.tasks.get(toTaskId(id));
-      if (task?.options.kind === 'workflow' && canSee(scopeOf(caller), task))
-        throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
-      if (task?.options.kind === 'instance' && canSee(scopeOf(caller), task))
-        throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
+      const refusal = task && canSee(scopeOf(caller), task) ? checkUpdatable(task) : null;
+      if (refusal !== null) throw refusal;
 
-      const { clockSegments } = replica.state;
-      const startTime = runAt !== undefined && {
-        runAt: dateMs === RUN_NOW ? RUN_NOW : toOptionTime(clockSegments, dateMs),
-        correctedMs: getCorrectedMs(clockSegments),
-      };
-      const command: Command = {
-        type: 'updateTask',
-        taskId: toTaskId(id),
-        ...(priority !== undefined && { priority }),
-        ...startTime,
-      };
+      const command = toCommand(toTaskId(id));
       await proposeOrThrow(replica, command, caller, task && taskBytes(task));
       return getView(replica, caller, id);
     },

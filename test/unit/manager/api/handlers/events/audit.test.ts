@@ -87,11 +87,20 @@ const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (
     input: { ...named('a'), body: { priority: 1 } },
     event: 'updateTask task.changed a',
   },
+  updateTasks: {
+    input: { body: { filter: { ids: ['a'] }, priority: 2 } },
+    event: 'updateTask task.changed a',
+  },
   rerunTask: {
     input: { ...named('done'), body: { id: 'copy' } },
     event: 'submit task.pending copy',
   },
   deleteTask: { input: named('old'), event: 'deleteTask task.removed old' },
+  deleteTasks: {
+    input: { body: { filter: { ids: ['done'] } } },
+    event: 'deleteTask task.removed done',
+  },
+  retryNamedTasks: { input: { body: { ids: ['a'] } }, event: 'retry task.changed a' },
   purgeTasks: { input: { body: { olderThan: 0 } }, event: 'purge cluster.changed ' },
   updateSettings: {
     input: { body: { maxStateBytes: 2 ** 28 } },

@@ -1,42 +1,14 @@
 /** A delete removes a task's descendants. Every input, result and error here contains "secret". */
 
-import { findRemains } from '../../../../../../src/cluster/state/tasks/finished.js';
 import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
 import { taskId } from '../../../../../../src/model/ids.js';
-import { children, job } from '../../../../../support/cluster/story.js';
 import t from '../../../../../support/exact-tap.js';
-import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
-
-const FAMILY = ['parent', 'kids', 'kids:0', 'grandkids', 'grandkids:0'];
-const secretRun = { ...run, input: 'secret input' };
-
-/** The parent and its child have failed, and the grandchild in the queue `other` has succeeded. */
-async function open(options = {}, { owesUndo = false } = {}) {
-  const story = await openStory(options);
-  const { sim, call, append, report, find } = story;
-
-  await call('submitTask', { body: { id: 'parent', run: secretRun } });
-  await append('parent', children('parent', 'kids', job(':0', { run: secretRun })));
-  await append(
-    'kids:0',
-    children('kids:0', 'grandkids', job(':0', { run: secretRun, queue: 'other' })),
-  );
-  await report('grandkids:0', 'succeeded');
-  if (owesUndo) {
-    await append('kids:0', { kind: 'undoable', name: 'charge' }, 2);
-    await call('cancelTask', { params: { id: 'kids:0' }, body: { force: true } });
-  } else await report('kids:0', 'failed');
-  await report('parent', 'failed');
-
-  const remove = (id = 'parent', context = {}) => call('deleteTask', { params: { id } }, context);
-  const listExisting = () => FAMILY.filter((id) => find(id) !== null);
-  /** The tasks of which the state still has an input, a result or an error. */
-  const listStored = (ids = FAMILY) => {
-    const reader = { state: sim.leader.replica.state, lookup: sim.leader.replica.finished };
-    return ids.filter((id) => JSON.stringify(findRemains(reader, taskId(id))).includes('secret'));
-  };
-  return { ...story, remove, listExisting, listStored };
-}
+import {
+  FAMILY,
+  openFamily as open,
+  secretRun,
+} from '../../../../../support/manager/family-story.js';
+import { DURING_UPGRADE, run } from '../../../../../support/manager/task-story.js';
 
 for (const [when, options] of [
   ['', {}],
@@ -72,6 +44,44 @@ t.test('a child that owes an undo stays, with its workflow and its own children'
 
   await call('cancelTask', { params: { id: 'kids:0' }, body: {} });
   t.equal(getStatus('kids:0').finishedAt, null, 'its undoing can still begin');
+});
+
+t.test('the workflow of children is not deleted while a child owes an undo', async (t) => {
+  const { remove, listExisting } = await open({}, { owesUndo: true });
+  await t.rejects(remove('kids'), { code: 'taskNotFinished', message: /kids:0, whose undo/ });
+  t.same(listExisting(), FAMILY);
+});
+
+for (const [when, options] of [
+  ['', {}],
+  [', also during an upgrade', DURING_UPGRADE],
+] as const)
+  t.test(`a delete finds the children whose workflow is gone${when}`, async (t) => {
+    const { call, report, remove, listExisting, listStored } = await open(options);
+    // A parent that has succeeded needs nothing of its children, so a purge keeps nothing for it.
+    for (const id of ['kids:0', 'parent']) {
+      await call('retryTask', { params: { id } });
+      await report(id, 'succeeded');
+    }
+    await call('purgeTasks', { body: { olderThan: 0, kind: 'workflow' } });
+    t.same(listExisting(), ['parent', 'kids:0', 'grandkids:0']);
+
+    await remove();
+    t.same([listExisting(), listStored()], [[], []]);
+  });
+
+t.test('a delete finds a grandchild whose parent is gone with its workflow', async (t) => {
+  const { sim, call, getStatus, report, remove, listExisting, listStored } = await open();
+  for (const id of ['kids:0', 'parent']) {
+    await call('retryTask', { params: { id } });
+    await report(id, 'succeeded');
+  }
+  const seqs = ['kids:0', 'kids'].map((id) => getStatus(id).finishedSeq);
+  await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+  t.same(listExisting(), ['parent', 'grandkids', 'grandkids:0']);
+
+  await remove();
+  t.same([listExisting(), listStored()], [[], []]);
 });
 
 t.test('a workflow is not deleted while one of its members owes an undo', async (t) => {

@@ -1,0 +1,48 @@
+import type { AbortedStepsChoice } from '../../model/steps/history.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.js';
+import type { BodyOf } from '../../protocol/http.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { type Caller, isRejectedRepeat } from '../caller.js';
+import { toErrorCode } from '../errors.js';
+import { explainMissingRoute } from './bulk.js';
+
+export interface RetryChoices {
+  readonly fresh?: boolean;
+  readonly abortedSteps?: AbortedStepsChoice | undefined;
+  readonly afterRollback?: boolean;
+}
+
+export type NamedRetryResult =
+  { readonly state: TaskView['state']; readonly dependents: string[] } | QuorateError;
+
+export const toRetryChoices = ({
+  fresh,
+  abortedSteps,
+  afterRollback,
+}: RetryChoices): Omit<BodyOf<'retryNamedTasks'>, 'ids'> => ({
+  ...(fresh === true && { checkpoints: 'drop' }),
+  ...(abortedSteps !== undefined && { abortedSteps }),
+  ...(afterRollback === true && { afterRollback }),
+});
+
+export async function retryNamed(
+  caller: Caller,
+  ids: readonly string[],
+  choices: RetryChoices,
+): Promise<NamedRetryResult[]> {
+  const body = { ids: [...ids], ...toRetryChoices(choices) };
+  const answer = await caller.execute('retryNamedTasks', { body });
+  if (answer.kind === 'rejected') {
+    // The caller must not fall back to single calls, which would not be recognized as repeats.
+    if (isRejectedRepeat(answer, 'methodNotAllowed'))
+      throw new QuorateError(
+        'outcomeUnknown',
+        'the tasks may have been retried before a manager of an older release took over: check their states',
+      );
+    explainMissingRoute(fromProblem(answer.problem));
+  }
+
+  return answer.response.results.map((result) =>
+    'code' in result ? fromProblem({ ...result, code: toErrorCode(result) }) : result,
+  );
+}

@@ -1,0 +1,112 @@
+/**
+ * Plans a delete by filter, which change.ts then carries out. Most tasks need only one command. A
+ * task that may have descendants is deleted by the code of the single call.
+ */
+
+import type { TaskId } from '../../../../model/ids.js';
+import { getUndoState } from '../../../../model/steps/undo.js';
+import { TASK_STATES, type Task } from '../../../../model/task.js';
+import { type ErrorCode, QuorateError } from '../../../../protocol/errors.js';
+import { checkDeleteByFilter } from '../../../../protocol/owed-undos.js';
+import { COMMAND_BYTES } from '../propose.js';
+import { requireLeadership } from '../read-consistency.js';
+import { ChildIndex } from '../tasks/child-index.js';
+import { type Deletion, deleteFamily } from '../tasks/delete.js';
+import { mayHaveDescendants } from '../tasks/descendants.js';
+import type { Planner, Refusal, Target, Verdict } from './change.js';
+import { requireRoom, type Selection } from './selection.js';
+
+const STATES = ['succeeded', 'failed', 'cancelled'] as const;
+/**
+ * The weight of a task that may have descendants, or that is far from the previous task and so needs
+ * a record to itself. A slice has 64 such tasks.
+ */
+const HEAVY_BYTES = 8 << 10;
+const FAR_SEQS = 32;
+/** Any other error, such as a lost leadership, ends the call, and the client repeats the call. */
+const REFUSALS: readonly ErrorCode[] = ['permissionDenied', 'taskNotFinished'];
+
+/** What is kept of a selected task. */
+interface Found {
+  readonly id: TaskId;
+  /** The task's number in the order of finishing, or 0 for a named task that is unfinished. */
+  readonly finishedSeq: number;
+  readonly mayHaveDescendants: boolean;
+}
+
+/** Deletes tasks in the order in which they finished, so a member goes before its workflow. */
+export const planDelete = (retryWindowMs: number): Planner =>
+  async function* (selection, onFound, isResumed) {
+    const { replica, caller, start, hasIds } = selection;
+    const found = new Map<TaskId, Found>();
+    const leftOut = new Map<TaskId, Refusal>();
+    let oldestSubmitAt = start.at;
+
+    // A named task that is unfinished is selected too, so that its refusal is reported.
+    yield* selection.visitMatches(hasIds ? TASK_STATES : STATES, (task) => {
+      const { id } = task;
+      const { finishedSeq } = task.status;
+      if (finishedSeq > start.finishedSeq || found.has(id)) return;
+      requireRoom(found.size, 'delete');
+
+      found.set(id, { id, finishedSeq, mayHaveDescendants: mayHaveDescendants(task) });
+      const refusal = hasIds ? null : checkDeleteByFilter(id, getUndoState(task), selection.query);
+      if (refusal !== null) leftOut.set(id, refusal);
+      oldestSubmitAt = Math.min(oldestSubmitAt, task.submitted.at);
+      onFound(task);
+    });
+    // This change may have deleted the named tasks before the search was repeated.
+    if (isResumed) selection.missing.clear();
+
+    const remaining = [...found.values()].filter(({ id }) => !leftOut.has(id));
+    remaining.sort((a, b) => a.finishedSeq - b.finishedSeq);
+    const index = new ChildIndex(replica, oldestSubmitAt);
+    return {
+      targets: listTargets(selection, remaining, { replica, caller, retryWindowMs, index }),
+      leftOut,
+      maxChangedBefore: Number.POSITIVE_INFINITY,
+      onChanged: (ids) => requireLeadership(replica).nodeFailures.forgetErrors(ids, replica.state),
+    };
+  };
+
+function* listTargets(
+  selection: Selection,
+  sorted: readonly Found[],
+  deletion: Deletion,
+): Generator<Target, void> {
+  const { retryWindowMs } = deletion;
+  let previousSeq = 0;
+  for (const { id, finishedSeq, mayHaveDescendants } of sorted) {
+    const isHeavy = mayHaveDescendants || finishedSeq - previousSeq > FAR_SEQS;
+    previousSeq = finishedSeq;
+    yield {
+      id,
+      bytes: isHeavy ? HEAVY_BYTES : COMMAND_BYTES,
+      decide() {
+        const command = { type: 'deleteTask', taskId: id, retryWindowMs } as const;
+        const isUnchanged = selection.findFinishedSlot(id)?.finishedSeq === finishedSeq;
+        if (isUnchanged && !mayHaveDescendants) return command;
+
+        const task = selection.find(id);
+        if (task === null) return 'changed';
+        // The task was retried or submitted anew, and may not match any more.
+        if (task.status.finishedSeq !== finishedSeq) return 'skipped';
+        return () => tryDeleteFamily(deletion, task);
+      },
+      // The task has gone with an ancestor that was selected too.
+      judge: ({ code }) => (code === 'taskNotFound' ? 'changed' : null),
+    };
+  }
+}
+
+async function tryDeleteFamily(deletion: Deletion, task: Task): Promise<Verdict> {
+  try {
+    await deleteFamily(deletion, task);
+    return 'changed';
+  } catch (error) {
+    if (!(error instanceof QuorateError)) throw error;
+    if (error.code === 'taskNotFound') return 'changed';
+    if (REFUSALS.includes(error.code)) return error;
+    throw error;
+  }
+}

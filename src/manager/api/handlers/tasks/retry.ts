@@ -1,0 +1,156 @@
+/**
+ * Retries tasks that the user has named. A retry has two parts: the command for the task itself, and
+ * then the search for the tasks that had ended because of it (workflows/cascades.ts).
+ */
+
+import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.js';
+import { taskBytes } from '../../../../cluster/state/sizes.js';
+import type { CommandOf, Outcome } from '../../../../model/command.js';
+import type { TaskId } from '../../../../model/ids.js';
+import type { Call } from '../../../../model/repeated-call.js';
+import type { Task } from '../../../../model/task.js';
+import { hasRule } from '../../../../model/versions.js';
+import { getCause } from '../../../../model/workflow.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { QueryOf } from '../../../../protocol/http.js';
+import { RETRYABLE_CODES } from '../../../../protocol/repeats.js';
+import type { NamedRetry } from '../../../../protocol/schemas/tasks.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../../shared/roles.js';
+import { type CallContext, implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOne, requireSuccess, withCaller } from '../propose.js';
+import { requireTask } from '../read-consistency.js';
+import { findRecordedCall, identifyCall } from '../repeated-calls.js';
+import { listOrRetryDependents } from '../workflows/cascades.js';
+import { readTaskView } from './view.js';
+
+/** A retry whose command has been accepted, or whose task had succeeded already. */
+interface Begun {
+  readonly command: CommandOf<'retry'>;
+  readonly outcome: Outcome;
+  /** The task whose failure had ended the retried task, or else the retried task itself. */
+  readonly cause: TaskId;
+}
+
+export function retryHandlers({ replica }: HandlersOptions) {
+  /** The calls that are still busy with the dependents of a retried task, by their keys. */
+  const cascades = new Map<string, Promise<string[]>>();
+
+  /** A long cascade can outlast its try. The repeat must not retry the same tasks beside it. */
+  function joinOrBegin(call: Call | undefined, begin: () => Promise<string[]>): Promise<string[]> {
+    if (call === undefined) return begin();
+    const cascade = cascades.get(call.key) ?? begin().finally(() => cascades.delete(call.key));
+    cascades.set(call.key, cascade);
+    return cascade;
+  }
+
+  /** Returns the ids of the dependents, which are retried too if the command says so. */
+  async function finishRetry(begun: Begun, caller: Caller | null): Promise<string[]> {
+    const { command, outcome, cause } = begun;
+    const { taskId, call, afterRollback } = command;
+    const retriesDependents = command.dependents === true;
+
+    // A failover may have interrupted an earlier try between the task and its dependents. The
+    // repeat then continues with the dependents that had ended before that try.
+    const recorded = findRecordedCall(replica, call);
+    const retry = {
+      taskId,
+      cause: recorded?.cause ?? cause,
+      lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
+      ...(afterRollback && { afterRollback }),
+    };
+    const dependents = await joinOrBegin(call, () =>
+      listOrRetryDependents(replica, retry, retriesDependents, caller),
+    );
+
+    // A task that has succeeded is no error if dependents were retried: an earlier retry of the
+    // task may have left them out.
+    const hasRetriedDependents = retriesDependents && dependents.length > 0;
+    if (!hasRetriedDependents) requireSuccess(outcome, { replica, command, caller });
+    return dependents;
+  }
+
+  return implement({
+    retryTask: async ({ params: { id }, query }, context) => {
+      const { caller = null } = context;
+      await replica.read();
+      const begun = await beginRetry(replica, id, query, context);
+
+      const view = readTaskView(replica, caller, requireTask(replica, id, caller));
+      const dependents = await finishRetry(begun, caller);
+      return dependents.length === 0 ? view : { ...view, dependents };
+    },
+
+    retryNamedTasks: async ({ body: { ids, ...choices } }, context) => {
+      const { caller = null } = context;
+      await replica.read();
+      // The commands are proposed without a pause, so they keep their order and share a write.
+      const begin = async (id: string) => {
+        const begun = await beginRetry(replica, id, choices, context);
+        const { state } = requireTask(replica, id, caller).status;
+        return { begun, state };
+      };
+      const settled = await Promise.allSettled(ids.map(begin));
+
+      const results: NamedRetry[] = [];
+      for (const result of settled) {
+        await replica.work.resume('request');
+        if (replica.isReplacing) await replica.read();
+        try {
+          if (result.status === 'rejected') throw result.reason;
+          const { begun, state } = result.value;
+          results.push({ state, dependents: await finishRetry(begun, caller) });
+        } catch (error) {
+          // After an error such as a lost leadership, the client repeats the whole call.
+          if (!(error instanceof QuorateError) || RETRYABLE_CODES.has(error.code)) throw error;
+          results.push({ code: error.code, detail: error.message });
+        }
+      }
+      return { results };
+    },
+  });
+}
+
+/** Proposes the command before its first pause. Throws QuorateError for a refusal. */
+async function beginRetry(
+  replica: Replica,
+  id: string,
+  choices: QueryOf<'retryTask'>,
+  context: CallContext,
+): Promise<Begun> {
+  const { caller = null } = context;
+  const task = requireTask(replica, id, caller);
+  const call = identifyCall(context, `retry ${task.id}`);
+  const cause = getCause(task) ?? task.id;
+
+  const { dependents, checkpoints, abortedSteps, afterRollback } = choices;
+  const command: CommandOf<'retry'> = {
+    type: 'retry',
+    taskId: task.id,
+    ...(dependents === 'retry' && { dependents: true }),
+    ...(checkpoints === 'drop' && { fresh: true }),
+    ...(abortedSteps && { abortedSteps }),
+    ...(afterRollback === true && { afterRollback }),
+    ...(call && { call: { ...call, cause } }),
+  };
+  if (!findRecordedCall(replica, call)) requireNoRollback(replica, task, command, caller);
+
+  const outcome = await proposeOne(replica, command, caller, taskBytes(task));
+  const hadSucceeded = outcome.code === 'taskFinished';
+  if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
+  return { command, outcome, cause };
+}
+
+/** Makes the check that `apply` leaves out until an upgrade is finished. */
+function requireNoRollback(
+  replica: Replica,
+  task: Task,
+  command: CommandOf<'retry'>,
+  caller: Caller | null,
+): void {
+  const { state, finished: lookup } = replica;
+  if (hasRule(state, 'retriesAfterRollback')) return;
+  const rejection = checkRollback({ state, lookup }, task, withCaller(command, caller));
+  if (rejection !== null) requireSuccess(rejection, { replica, command, caller });
+}

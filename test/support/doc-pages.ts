@@ -22,7 +22,6 @@ export const DOC_PAGES: readonly string[] = readdirSync(join(packageRoot(), 'doc
 export const STACK_PAGES = {
   frameworks: 'docs/guides/frameworks.md',
   transactions: 'docs/guides/transactions.md',
-  webhooks: 'docs/guides/webhooks.md',
 };
 
 export const isStackPage = (page: string): boolean => Object.values(STACK_PAGES).includes(page);

@@ -14,7 +14,7 @@
  *   repeat of a call that starts work, such as a retry or an `apply`. For a submit, that holds only
  *   within the *retry window*, which is how long the managers remember the id of a task. A call
  *   that sets a value sets it again, even if somebody else has changed the value in between.
- *   docs/reference/repeated-calls.md lists what each write does.
+ *   protocol/repeats.ts lists those calls.
  * - An abandoned attempt may still arrive. Each attempt of a write has a stamp, so that the leader
  *   can refuse it then (protocol/late-write-headers.ts).
  * - If an ambiguous write runs out of time, it fails with `outcomeUnknown`. The codes `noLeader`

@@ -110,7 +110,7 @@ export async function checkServerlessGuide(project: Project): Promise<void> {
 }
 
 export async function checkWebhookGuide(project: Project): Promise<void> {
-  writeFiles(project, STACK_PAGES.webhooks, 'webhooks');
+  writeFiles(project, STACK_PAGES.frameworks, 'webhooks');
   await project.run('node webhooks/webhooks.test.mjs');
 }
 

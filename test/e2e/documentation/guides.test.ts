@@ -24,21 +24,19 @@ const getExamples = (document: string): [string, string][] =>
 /** Declarations that the other blocks assume from the surrounding text. */
 const AROUND = `
 import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
-import type { QuorateClient as Client, Worker as AnyWorker, TypedTaskRequest as Request, StandardSchema as Standard } from 'quorate-cluster';
+import type { QuorateClient as Client, Worker as AnyWorker, StandardSchema as Standard } from 'quorate-cluster';
 import type { jobs as theirs } from './programs/jobs.js';
 declare global {
   const { defineHandlers, QuorateClient }: typeof import('quorate-cluster');
   const { Value }: typeof import('typebox/value');
   type Static<Schema extends AnySchema> = StaticOf<Schema>;
   type TSchema = AnySchema;
-  type TypedTaskRequest<Jobs> = Request<Jobs>;
   type StandardSchema<Output> = Standard<Output>;
   const jobs: typeof theirs;
   const client: Client;
   const worker: AnyWorker;
   const managers: string[];
   const id: string;
-  const paths: string[];
   const handle: (event: unknown) => Promise<void>;
   const save: (cursor: string) => Promise<void>;
   const alert: (text: string) => void;

@@ -37,6 +37,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/operations\/(backup|restore).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,
   'run by test/e2e/python/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python/python.test.ts': /^docs\/guides\/python.md,/,
+  'run by test/e2e/package/sources.long.ts, with another URL':
+    /^docs\/guides\/sdk.md, From a git URL:/,
   'run by test/e2e/deploy/containers.ts': /^docs\/operations\/setup.md, (Containers|Kubernetes):/,
   'run by test/e2e/deploy/kubelet.ts':
     /^docs\/operations\/setup.md, (Updating the pods|From \w+ managers to \w+|Opening the dashboard):/,

@@ -38,7 +38,6 @@ Object.assign(globalThis, quorate, {
   Value, jobs, managers, client,
   worker: new quorate.Worker({ nodeId: 'example', managers, handlers: jobs }),
   id: 'example',
-  paths: ['a.jpg'],
   alert: console.log,
   show: (text) => process.stdout.write(text),
   fetch: (path) => fetch(new URL(path, managers[0])),
@@ -56,7 +55,7 @@ t.test('every block is in a language that a test checks, or is plain text', asyn
     BLOCKS.filter(
       // python.test.ts and django.test.ts run the Python of their guides.
       ({ language, page }) =>
-        !(language === 'python' && /^docs\/guides\/(python|python-client|django).md$/.test(page)) &&
+        !(language === 'python' && /^docs\/guides\/(python|django).md$/.test(page)) &&
         // first-deployment.long.ts stores these secrets.
         !(language === 'ini' && page === 'docs/guides/first-deployment.md') &&
         !['sh', 'ts', 'js', 'json', 'yaml', 'text', ''].includes(language),

@@ -1,6 +1,6 @@
 /**
  * For each route that writes, what happens if the first response is lost and the client repeats the
- * call. routes.test.ts plays these cases, and docs/reference/repeated-calls.md describes them.
+ * call. routes.test.ts plays these cases.
  */
 import { generateKeyPairSync } from 'node:crypto';
 import { createCa } from '../../../../src/manager/keys/certificates.js';

@@ -48,11 +48,10 @@ t.test('every route that writes has a case with a lost response', async (t) => {
   t.same(Object.keys(CASES).sort(), WRITES.toSorted());
 });
 
-t.test('the reference names exactly the routes whose repeat acts again', async (t) => {
-  const page = readFileSync('docs/reference/repeated-calls.md', 'utf8');
-  const section = page.split(/^## /m).find((text) => text.startsWith('Calls that act again'));
+t.test('repeats.ts names exactly the routes whose repeat acts again', async (t) => {
+  const source = readFileSync('src/protocol/repeats.ts', 'utf8');
   const isListed = (name: RouteName) =>
-    section?.includes(`\`${routes[name].method} ${routes[name].path}\``);
+    source.includes(`\`${routes[name].method} ${routes[name].path}\``);
   t.same(
     WRITES.filter(isListed),
     WRITES.filter((name) => CASES[name]?.actsAgain),

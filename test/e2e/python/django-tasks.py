@@ -12,11 +12,21 @@ from django.db import connection
 from django.tasks import default_task_backend, task
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
-from quorate import handler, set_process_concurrency
+from quorate import handler, middleware, set_process_concurrency
+from sqlalchemy.orm import scoped_session, sessionmaker
 
 set_process_concurrency(int(os.environ.get("CONCURRENCY", 1)))
 events = []
 sentry_sdk.init("http://key@127.0.0.1:1/1", before_send=lambda event, _: events.append(event), default_integrations=False)
+Session = scoped_session(sessionmaker(sqlalchemy.create_engine(os.environ["DATABASE_URL"], pool_pre_ping=True)))
+
+
+@middleware
+def remove_session(input, context):
+    try:
+        yield
+    finally:
+        Session.remove()
 
 
 @task

@@ -1,11 +1,9 @@
 /** examples/fastapi-stream, with real uvicorn and three managers. */
 
 import { execFileSync, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { TestCluster } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
 import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { needsPackages, PYTHON } from '../../support/python.js';
@@ -27,11 +25,6 @@ async function readPage(response: Response): Promise<string> {
   }
   return text;
 }
-
-t.test('the guide shows the routes of the example', async (t) => {
-  const block = BLOCKS.find(({ heading }) => heading === 'Send a stream to a browser with FastAPI');
-  t.ok(block && readFileSync(join(FOLDER, 'server.py'), 'utf8').includes(block.text));
-});
 
 /** Prints the number of events in the first write, the next write, and whether the reader ends. */
 const READ_AND_LEAVE = `import asyncio, server

@@ -280,26 +280,32 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
 t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, async (t) => {
   const port = await freePort(new Set(), null);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
-  /**
-   * Joins a guide's code blocks in one language. The blocks that need libraries are left to
-   * django.test.ts and fastapi.test.ts.
-   */
-  const read = (wanted: string, guide = 'python'): string =>
-    BLOCKS.filter(({ page, language }) => page === `docs/guides/${guide}.md` && language === wanted)
-      .filter(({ heading }) => heading !== 'Middleware' && !heading.endsWith('with FastAPI'))
-      .map(({ text }) => text)
-      .join('');
+  // django.test.ts runs the middleware, which needs a library.
+  const blocks = BLOCKS.filter(
+    ({ page, heading }) => page === 'docs/guides/python.md' && heading !== 'Middleware',
+  );
+  const python = blocks.filter(({ language }) => language === 'python');
+  const unitTest = python.findIndex(({ heading }) => heading === 'Test a handler');
+  const write = (name: string, parts: typeof blocks): void =>
+    writeFileSync(join(terminal.home, name), parts.map(({ text }) => text).join(''));
+
+  // The guide shows the handlers first, then their unit test, and then the client.
+  write('tasks.py', python.slice(0, unitTest));
+  write('test_tasks.py', python.slice(unitTest, unitTest + 1));
+  write('calls.py', python.slice(unitTest + 1));
   terminal.addProgram('python3', `exec '${PYTHON}' "$@"`);
-  writeFileSync(join(terminal.home, 'tasks.py'), read('python'));
+  t.match(
+    await terminal.run(`PYTHONPATH=${PYTHONPATH} python3 -m unittest 2>&1`),
+    /Ran 1 test.*OK/s,
+  );
 
   await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
   let output = '';
-  for (const command of read('sh').trim().split('\n')) output = await terminal.run(command);
+  for (const { text } of blocks.filter(({ language }) => language === 'sh'))
+    for (const command of text.trim().split('\n')) output = await terminal.run(command);
   t.same(JSON.parse(output), [1, 2]);
   t.equal(await terminal.run('quorate run --handler poll --input 0'), '1\n');
 
-  // The guide to the Python client calls the same handlers.
-  writeFileSync(join(terminal.home, 'calls.py'), read('python', 'python-client'));
   t.equal(
     await terminal.run(`PYTHONPATH=${PYTHONPATH} python3 calls.py`),
     '[1, 2]\npending\ncancelled\n[[1], [2]]\nsucceeded hello world\n[5, 5]\nsucceeded\n',

@@ -291,7 +291,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
           if (typeof step === 'string') shell(path, step);
           else await run(volume, step);
         // On Podman, a worker without root does not refill an emptied volume that it cannot read
-        // (docs/reference/node-rules.md).
+        // (see volume-owner.ts).
         const isUnreadable = ENGINE === 'podman' && uid !== 0 && steps.includes('rm page');
         t.equal(describe(path), isUnreadable ? '. 70:71 750' : expected, name);
       }

@@ -1,6 +1,9 @@
 /*
- * Who gets an empty volume that a container writes to
- * (docs/reference/node-rules.md#the-owner-of-an-empty-volume).
+ * Who gets an empty volume that a container writes to. As in Docker, the volume is filled from the
+ * image's directory. Unlike in Docker, it belongs to the service's `user`, or to the image's user
+ * if only root could write to that directory, or if the image has no such directory. A `shared`
+ * volume that already belongs to a user keeps that owner. A worker without root cannot give a
+ * volume away, and makes it writable for everyone instead.
  */
 import { chmod, chown, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';

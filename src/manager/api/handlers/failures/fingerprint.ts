@@ -1,5 +1,5 @@
 /**
- * Decides which failures are the same error. docs/reference/task-errors.md describes the rule.
+ * Decides which failures are the same error.
  *
  * A fingerprint is a hash of what the task runs, where the user's code failed, and the chain of
  * errors. Whatever differs between two occurrences, such as ids and line numbers, is removed first.

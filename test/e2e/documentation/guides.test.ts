@@ -37,6 +37,7 @@ declare global {
   const worker: AnyWorker;
   const managers: string[];
   const id: string;
+  const paths: string[];
   const handle: (event: unknown) => Promise<void>;
   const save: (cursor: string) => Promise<void>;
   const alert: (text: string) => void;

@@ -38,6 +38,7 @@ Object.assign(globalThis, quorate, {
   Value, jobs, managers, client,
   worker: new quorate.Worker({ nodeId: 'example', managers, handlers: jobs }),
   id: 'example',
+  paths: ['a.jpg'],
   alert: console.log,
   show: (text) => process.stdout.write(text),
   fetch: (path) => fetch(new URL(path, managers[0])),

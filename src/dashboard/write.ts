@@ -1,7 +1,7 @@
 /*
  * Every change that the dashboard makes goes through `write`. Suppose that the leader cancels a
  * task, and its response is lost. `write` sends the request again with the same stamp, as the SDK
- * does, so that the cluster recognizes the repeat (docs/reference/repeated-calls.md). A write ends
+ * does, so that the cluster recognizes the repeat (docs/guides/http-api.md#what-a-repeat-does). A write ends
  * in one of three ways:
  *
  * - It resolves, and has taken effect.

@@ -28,7 +28,7 @@
  *   reservation ends that earlier tasks may have been waiting for. `run` then returns false, and
  *   another pass follows.
  *
- * Rules: docs/reference/placement-rules.md.
+ * Rules: docs/guides/placement.md.
  */
 
 import { awaitsNewVersion } from '../cluster/queries/services/probation.js';

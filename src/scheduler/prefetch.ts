@@ -32,7 +32,7 @@
  * the tasks of one queue with the same requirements. A handler is *quick* on a node if its latest
  * reported run time there is at most TARGET_WAIT_MS.
  *
- * Rules: docs/reference/placement-rules.md#prefetching. Reasons:
+ * Rules: docs/guides/placement.md#prefetching. Reasons:
  * docs/decisions/tasks.md#prefetching.
  */
 

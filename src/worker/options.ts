@@ -110,7 +110,7 @@ export interface WorkerOptions {
    */
   readonly dockerHost?: string;
   /**
-   * How a program's processes are tracked (docs/reference/node-rules.md). Default: the best
+   * How a program's processes are tracked (docs/guides/worker.md#process-isolation). Default: the best
    * available mode.
    */
   readonly isolation?: Isolation;

@@ -1,4 +1,4 @@
-"""A client for the HTTP API: see docs/guides/python-client.md.
+"""A client for the HTTP API: see docs/guides/python.md#the-client.
 
 client = QuorateClient("127.0.0.1:7101")
 client.run("add", {"a": 1, "b": 2}, timeout="1m")

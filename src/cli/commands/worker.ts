@@ -154,7 +154,7 @@ export function createCommand(): Command {
     .addOption(
       new Option(
         '--isolation <mode>',
-        'how the worker tracks all processes of a command, so that it can end them when the task ends: see docs/reference/node-rules.md (default: the best mode that works on this machine)',
+        'how the worker tracks all processes of a command, so that it can end them when the task ends: see docs/guides/worker.md#process-isolation (default: the best mode that works on this machine)',
       ).choices(ISOLATION_MODES),
     )
     .option('--insecure', 'allow connections without TLS to managers that are not on loopback')

@@ -17,7 +17,7 @@
  * learns from scratch. They are used only to rank nodes, and never keep a task from a node on which
  * it fits.
  *
- * Rules: docs/reference/placement-rules.md.
+ * Rules: docs/guides/placement.md.
  */
 
 import type { Requirements } from '../../cluster/state/entries.js';

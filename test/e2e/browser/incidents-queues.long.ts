@@ -1,5 +1,5 @@
 /**
- * Two incidents with the recipe of docs/guides/webhooks.md. The cause of each must be found in three
+ * Two incidents with the recipe of docs/guides/frameworks.md#webhooks. The cause of each must be found in three
  * clicks from the overview, and in two commands after `quorate status`.
  */
 import { once } from 'node:events';

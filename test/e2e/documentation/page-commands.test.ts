@@ -50,7 +50,6 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'not run: they build, test and publish this repository':
     /^(README.md, Quorate:|docs\/internals\/releasing.md,)/,
   'run by test/e2e/package/readme.long.ts': /^README.md, (Install|Three managers, .*|A job):/,
-  'run by test/e2e/package/sources.long.ts, with a URL of its own': /^README.md, From a git URL:/,
   'run by test/e2e/package/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/unit/deploy/systemd.slow.test.ts checks the units)':

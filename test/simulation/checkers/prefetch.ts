@@ -1,5 +1,5 @@
 /*
- * The rules of prefetching (docs/reference/placement-rules.md#prefetching), seen from three sides:
+ * The rules of prefetching (docs/guides/placement.md#prefetching), seen from three sides:
  * the committed log, the leader's plans, and what the workers hear and start. None of the checks asks
  * cluster/queries/tasks/prefetch.ts.
  */

@@ -3,7 +3,7 @@
  * programs must run on one node. If the application has data, it goes where that data is. Otherwise
  * it needs a node with room for all of its parts.
  *
- * Rules: docs/reference/placement-rules.md#applications-with-singlenode.
+ * Rules: docs/guides/placement.md#when-a-replica-moves.
  */
 
 import type { NodeId } from '../../../model/ids.js';

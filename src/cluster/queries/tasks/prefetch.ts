@@ -2,7 +2,7 @@
  * A *prefetched* task is assigned to a node that has no free slot yet, so that the task can start
  * without a round trip when a slot becomes free. Only simple tasks qualify, whose early assignment
  * cannot break a limit or an order. The leader's plan and `assign` both use these checks
- * (docs/reference/placement-rules.md#prefetching).
+ * (docs/guides/placement.md#prefetching).
  */
 
 import { getGroupLimits, queueOf } from '../../../model/queue.js';

@@ -7,7 +7,7 @@ import { PostponeError } from '../../../../src/worker/executors/errors.js';
 import t, { type Test } from '../../../support/exact-tap.js';
 import { slow } from '../../../support/slow.js';
 
-/** The options of docs/guides/webhooks.md. */
+/** The options of docs/guides/frameworks.md#webhooks. */
 const DELIVERY = { timeout: '30s', maxAttempts: 10, backoff: { delay: '10s', maxDelay: '1h' } };
 
 async function open(t: Test, handlers: Handlers, { slots = 16 } = {}) {

@@ -1,5 +1,5 @@
 /**
- * The rules of docs/reference/node-rules.md#masking-of-secrets, each where it alone decides.
+ * The rules of docs/guides/worker.md#masking-of-secrets, each where it alone decides.
  * secret-mask-places.test.ts checks that the mask is applied to everything that leaves a worker.
  */
 import fc from 'fast-check';

@@ -1,4 +1,4 @@
-/** Runs the code of docs/guides/webhooks.md against an HTTP server. */
+/** Runs the code of docs/guides/frameworks.md#webhooks against an HTTP server. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';

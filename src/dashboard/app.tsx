@@ -135,27 +135,35 @@ function useRecentEvents(loggedIn: boolean) {
     if (!loggedIn) return;
 
     const controller = new AbortController();
-    const add = (oldestFirst: readonly EventView[]): void =>
-      setEvents((before) => {
-        const [newest] = before;
-        const later = oldestFirst.filter((event) => newest === undefined || isAfter(event, newest));
-        return [...later.slice(-MAX_EVENTS).reverse(), ...before].slice(0, MAX_EVENTS);
-      });
+    const add = (more: readonly EventView[]): void => setEvents((before) => merge(before, more));
 
-    const followNewEvents = (): void =>
-      void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal);
+    // Past events come from the audit log, without cursors. They are optional.
+    const addPastEvents = (): void =>
+      void callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
+        .then((past) => add(past.events.map((event) => ({ ...event, cursor: '' }))))
+        .catch(() => {});
 
-    // Past events come from the audit log, newest first and without cursors. They are optional.
-    callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
-      .then((past) => add(past.events.map((event) => ({ ...event, cursor: '' })).reverse()))
-      .catch(() => {})
-      .finally(followNewEvents);
+    // The past is read once the following has begun, so that no event falls between the two.
+    let isFollowing = false;
+    const onResponse = (isLive: boolean): void => {
+      setLive(isLive);
+      if (isLive && !isFollowing) addPastEvents();
+      isFollowing ||= isLive;
+    };
 
+    void follow({ type: EVENT_TYPES }, { onEvents: add, live: onResponse }, controller.signal);
     return () => controller.abort();
   }, [loggedIn]);
 
   return { events, live };
 }
 
-const isAfter = (event: EventView, other: EventView): boolean =>
-  event.revision === other.revision ? event.index > other.index : event.revision > other.revision;
+/** The newest events of both lists, each once, newest first. */
+function merge(known: readonly EventView[], more: readonly EventView[]): EventView[] {
+  const byPosition = new Map(
+    [...more, ...known].map((one) => [`${one.revision} ${one.index}`, one]),
+  );
+  return [...byPosition.values()]
+    .sort((a, b) => b.revision - a.revision || b.index - a.index)
+    .slice(0, MAX_EVENTS);
+}

@@ -89,6 +89,20 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
     t.equal((await client.services.get('web')).version, 2, 'the service was restarted once');
   });
 
+  await t.test('a retry whose response is lost runs the task once more', async (t) => {
+    const handlers = { fail: () => Promise.reject(new Error('no')) };
+    const { client, open } = await startScene(t, browser, { handlers });
+    await client.submit('fail', null, { id: 'a', maxAttempts: 1 });
+    await client.waitFor('a');
+
+    // The task has failed again when the repeat arrives.
+    const page = await open('/tasks/a');
+    await loseResponse(page, /\/retry/, () => client.waitFor('a'));
+    await Promise.all([page.waitForResponse(/\/retry/), button(page, 'Retry').click()]);
+    await client.waitFor('a');
+    t.equal((await client.getTask('a')).attempts.length, 2);
+  });
+
   await t.test('a run whose outcome is unknown is not started twice', async (t) => {
     const { client, open } = await startScene(t, browser);
     const task = { run: handler('report') };

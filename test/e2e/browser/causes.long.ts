@@ -131,6 +131,31 @@ t.test('causes', { timeout: 900_000 }, async (t) => {
     }
   });
 
+  await t.test('an event that happens while the page opens is listed once', async (t) => {
+    const { client, open } = await startScene(t, browser);
+    const page = await open('/healthz');
+    const pauseFirst = (url: RegExp, queue: string) =>
+      page.route(url, (route) => client.queues.pause(queue).then(() => route.continue()), {
+        times: 1,
+      });
+    await pauseFirst(/v1\/events.*follow=no/, 'early');
+    await pauseFirst(/v1\/audit/, 'late');
+
+    await page.goto(new URL('/', page.url()).href);
+    const events = region(page, 'Recent events');
+    await events.getByText('early').first().waitFor();
+    await client.queues.pause('last');
+    await events.getByText('last').first().waitFor();
+    const rows = await events
+      .getByRole('listitem')
+      .filter({ hasText: 'is paused' })
+      .allInnerTexts();
+    t.same(
+      rows.map((row) => /early|late|last/.exec(row)?.[0]),
+      ['last', 'late', 'early'],
+    );
+  });
+
   await t.test('a schedule shows its waiting runs, and why they wait', async (t) => {
     const { client, open } = await startScene(t, browser, { handlers: { fail } });
     const task = { run: handler('nowhere') };

@@ -4,6 +4,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOptions } from '../../client/tasks/logs.js';
 import { pluralize } from '../../model/text/counts.js';
+import { shell } from '../../model/text/shell.js';
 import { UsageError } from '../../terminal/exit.js';
 import { colorize, printJson, printStderr } from '../../terminal/output.js';
 import { parseSince } from '../lib/cluster-clock.js';
@@ -108,7 +109,7 @@ async function showLog(
     return printWorkflow(client, taskId, flags, times, (id) => read(id, { follow: false }));
 
   if (attempts.length === 0 && finishedAt === null)
-    printNotice(`${taskId} has not started; 'quorate explain ${taskId}' shows why`);
+    printNotice(`${taskId} has not started; '${shell`quorate explain ${taskId}`}' shows why`);
 
   const chunks = read(taskId, { follow: flags.follow === true });
   if (flags.json === true) {
@@ -120,7 +121,7 @@ async function showLog(
   if (hasOutput) return;
 
   const streamAdvice = (await hasStream(client, taskId))
-    ? `; 'quorate logs --stream ${taskId}' shows the chunks that it has emitted`
+    ? shell`; 'quorate logs --stream ${taskId}' shows the chunks that it has emitted`
     : '';
   if (times.since !== undefined) {
     const since = new Date(times.since).toISOString();

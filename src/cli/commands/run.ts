@@ -79,7 +79,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
   const { request, file } = await readRequest(argv, flags);
   // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError(
-    `'quorate logs ${request.id}' shows what it printed`,
+    shell`'quorate logs ${request.id}' shows what it printed`,
     isStdoutData(flags) ? 'outputFailed' : 'own',
   );
 
@@ -95,7 +95,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
     const mayHaveArrived = foreground.isSubmitted || error.code === 'outcomeUnknown';
     if (mayHaveArrived)
       printStderr(
-        `task ${request.id} may still run: 'quorate tasks ${request.id}' shows it. It is safe to repeat this command with --id ${request.id}`,
+        `task ${request.id} may still run: '${shell`quorate tasks ${request.id}`}' shows it. It is safe to repeat this command with ${shell`--id ${request.id}`}`,
       );
     else printStderr(`task ${request.id} was not submitted`);
     throw new ExitError(EXIT.lost);
@@ -170,7 +170,7 @@ class ForegroundRun {
       if (!signal.aborted) throw error;
       const id = this.#id;
       printStderr(
-        `left before task ${id} was finished: 'quorate tasks ${id}' shows it, 'quorate cancel ${id}' stops it`,
+        `left before task ${id} was finished: '${shell`quorate tasks ${id}`}' shows it, '${shell`quorate cancel ${id}`}' stops it`,
       );
       return EXIT.cancelled;
     } finally {
@@ -240,7 +240,7 @@ class ForegroundRun {
       await printLog(id, this.#printed.count(id, chunks), run.type === 'handler' ? 'stderr' : null);
     } catch (error) {
       if (!signal.aborted)
-        printStderr(`${formatError(error)}; 'quorate logs ${id}' shows what it printed`);
+        printStderr(`${formatError(error)}; '${shell`quorate logs ${id}`}' shows what it printed`);
     }
   }
 

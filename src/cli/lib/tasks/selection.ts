@@ -10,6 +10,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import type { BulkFilter, BulkResult } from '../../../client/tasks/bulk.js';
 import { pluralize } from '../../../model/text/counts.js';
+import { shell } from '../../../model/text/shell.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { EXIT, ExitError, formatError, UsageError } from '../../../terminal/exit.js';
@@ -93,7 +94,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
     .option('--dry-run', `only list what would be ${action.done}`)
     .addHelpText(
       'after',
-      `\nExamples:\n  quorate ${action.name} 019...\n  quorate ${action.name} ${action.example} --dry-run`,
+      shell`\nExamples:\n  quorate ${action.name} 019...\n  quorate ${action.name} ${action.example.split(' ')} --dry-run`,
     )
     .action(async (taskIds: string[], flags: Flags) => {
       const hasFilter = checkFilter(flags);

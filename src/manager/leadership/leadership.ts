@@ -45,6 +45,7 @@ import {
 } from './controllers/runner.js';
 import { scheduleController } from './controllers/schedules.js';
 import { serviceController } from './controllers/services.js';
+import { sleepController } from './controllers/sleeps.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { timeoutController } from './controllers/timeouts.js';
 import { versionController } from './controllers/version.js';
@@ -86,6 +87,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   'agent-tokens': agentTokenController,
   timers: timerController,
   'rate-limits': rateLimitController,
+  sleeps: sleepController,
   workflows: workflowController,
   schedules: scheduleController,
   services: serviceController,

@@ -146,6 +146,7 @@ export const CONTROLLER_NAMES = [
   'agent-tokens',
   'timers',
   'rate-limits',
+  'sleeps',
   'workflows',
   'schedules',
   'services',

@@ -1,5 +1,5 @@
 import { nextLimitOpensAt } from '../../../cluster/state/queues/table.js';
-import type { Timer } from '../../../shared/clock.js';
+import { Alarm } from './alarm.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 const NEVER = 0;
@@ -9,10 +9,7 @@ const NEVER = 0;
  * next tick of the replica, which would cost a limit with a small burst much of its rate.
  */
 export function rateLimitController(context: ControllerContext): Controller {
-  const { clock, config } = context.host;
-  let timer: Timer | null = null;
-  /** The opening for which `timer` is running. */
-  let armedAt = NEVER;
+  const alarm = new Alarm(context);
   /** The last opening for which a tick was proposed. */
   let handledAt = NEVER;
 
@@ -20,23 +17,10 @@ export function rateLimitController(context: ControllerContext): Controller {
     trigger: 'iteration',
     reconcile({ queues }, now) {
       const opensAt = nextLimitOpensAt(queues);
-      const waitMs = opensAt - now.cluster;
-      const isFarOff = waitMs > 2 * config.timing.tickMs;
-      if (opensAt === handledAt || isFarOff) return [];
+      if (opensAt === handledAt || !alarm.isDue(opensAt, now)) return [];
 
-      if (waitMs <= 0) {
-        handledAt = opensAt;
-        return [{ commands: [{ type: 'tick' }] }];
-      }
-
-      if (opensAt === armedAt) return [];
-      armedAt = opensAt;
-      timer?.cancel();
-      timer = clock.after(waitMs, () => {
-        armedAt = NEVER;
-        context.iterate();
-      });
-      return [];
+      handledAt = opensAt;
+      return [{ commands: [{ type: 'tick' }] }];
     },
   };
 }

@@ -8,7 +8,11 @@ import type { ClusterTime } from '../model/time.js';
  * Returns the next time at which a timer changes which tasks are waiting, or where they may run.
  * The result is Infinity if there is no such timer.
  */
-export function nextChangeAt(state: ClusterState): ClusterTime {
+export const nextChangeAt = (state: ClusterState): ClusterTime =>
+  Math.min(nextWaitEndsAt(state), nextChangeBesidesWaitsAt(state));
+
+/** Like `nextChangeAt`, but without the sleeps and other waits of handlers. */
+export function nextChangeBesidesWaitsAt(state: ClusterState): ClusterTime {
   const { queues, deadlines, health, graph } = state;
   const delayed = queues.delayed.first;
   return Math.min(
@@ -16,7 +20,6 @@ export function nextChangeAt(state: ClusterState): ClusterTime {
     queues.quarantined.first?.status.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     health.dueAt,
     graph.dueAt,
-    nextWaitEndsAt(state),
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
 }

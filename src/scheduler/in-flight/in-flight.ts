@@ -158,6 +158,13 @@ export class InFlight implements KnownEffects {
     return this.#batches.length === 0;
   }
 
+  /** The commands of the batches whose effects are not predicted, oldest first. */
+  *listUnpredictedCommands(): Iterable<Command> {
+    for (const { status, commands } of this.#batches) {
+      if (status !== 'predicted') yield* commands;
+    }
+  }
+
   /** Whether a batch may let a group start another task. */
   get opensGroups(): boolean {
     return this.#batches.some(({ queues }) => queues.endedGroups.length > 0);

@@ -241,7 +241,8 @@ export class ReportSender {
   #waitForItems(): Promise<void> {
     return new Promise((resolve) => {
       this.#endWait = resolve;
-      if (this.#parts.outbox.size > 0) this.#wakeSoon();
+      const { size, onlyExpectsWrites } = this.#parts.outbox;
+      if (size > 0) this.#onItem(!onlyExpectsWrites, onlyExpectsWrites);
     });
   }
 

@@ -16,6 +16,7 @@ interface Entry {
   readonly item: ReportedItem;
   readonly bytes: number;
   readonly onDecided?: OnDecided | null;
+  readonly expectsWrite?: true;
   /** Set for a write to a history. Each write has its own negative key, so it is never replaced. */
   readonly write?: { readonly key: number; resolve(result: WriteResult): void };
 }
@@ -59,6 +60,12 @@ export class Outbox {
     return this.#pending.size;
   }
 
+  /** Whether all the items to send come from `resumed`, and so should wait for a write. */
+  get onlyExpectsWrites(): boolean {
+    for (const { expectsWrite } of this.#pending.values()) if (!expectsWrite) return false;
+    return true;
+  }
+
   hasOutcome(epoch: number): boolean {
     return this.#outcomes.has(epoch);
   }
@@ -95,6 +102,7 @@ export class Outbox {
     this.#pending.set(epoch, {
       item: { taskId, epoch, state: 'running', progress: null },
       bytes: RUNNING_BYTES,
+      expectsWrite: true,
     });
     this.onItem(false, true);
   }

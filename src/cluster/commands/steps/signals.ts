@@ -55,7 +55,7 @@ function deliverOrKeep(
   const header = headerOf(task);
   const bytes = plainBytes(payload);
 
-  const wait = findWait(context, task, 'wait', name);
+  const wait = state.histories.findWait(task.id, 'wait', name);
   // A task gets the signal that it is waiting for, even if it has too many unused signals or the
   // state is full.
   if (wait !== undefined) {
@@ -92,16 +92,13 @@ export function keepSignal(
   putRow(context, task, 'inbox', name, { sent: sent + 1, taken });
 }
 
-const findWait = ({ state }: ApplyContext, task: TaskEntry, kind: 'wait' | 'sleep', name: string) =>
-  state.histories.listWaits(task.id).find((wait) => wait.kind === kind && wait.name === name);
-
 /** Ends a sleep before its time. */
 export function wake(context: ApplyContext, { taskId, name }: CommandOf<'wake'>): Outcome {
   const { state, lookup, index: revision } = context;
   if (findTask(state, taskId, lookup) === null) return { code: 'taskNotFound', taskId };
 
   const task = state.tasks.get(taskId);
-  const sleep = task && findWait(context, task, 'sleep', name);
+  const sleep = task && state.histories.findWait(task.id, 'sleep', name);
   if (task === undefined || sleep === undefined) return { code: 'notSleeping', taskId, name };
 
   endWait(context, task, sleep, {});

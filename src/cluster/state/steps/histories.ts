@@ -89,11 +89,24 @@ export class Histories {
     return this.next?.until ?? Number.POSITIVE_INFINITY;
   }
 
+  /** The waits that end by `nowMs`, the earliest first. The state must not change meanwhile. */
+  *listDue(nowMs: ClusterTime): Generator<OpenWait, void, undefined> {
+    for (const { wait } of this.#timers.sorted()) {
+      if (wait.until > nowMs) return;
+      yield wait;
+    }
+  }
+
   /** The open waits of a task, oldest first. */
   listWaits(id: TaskId): OpenWait[] {
     const timers = this.#byTask.get(id);
     if (timers instanceof Map) return Array.from(timers.values(), ({ wait }) => wait);
     return timers === undefined ? [] : [timers.wait];
+  }
+
+  /** The oldest open wait of a task with this kind and name. */
+  findWait(id: TaskId, kind: OpenWait['kind'], name: string): OpenWait | undefined {
+    return this.listWaits(id).find((wait) => wait.kind === kind && wait.name === name);
   }
 
   countWaits(id: TaskId): number {

@@ -9,6 +9,7 @@ import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/sta
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
+import { findLoneWokenTask, planWokenTask } from '../../../scheduler/lone-wake.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
@@ -110,7 +111,8 @@ export class PlacementController implements Controller {
     // `inFlight` predicts the effects of the batches that are proposed but not applied. It must
     // learn of every batch, and of every pair that is added below.
     const mayPlace = this.scheduler.inFlight.add(state, commands, at);
-    if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
+    if (isAtLeast(diskLevel, 'out')) return null;
+    if (!mayPlace) return maxBytes < PAIR_BYTES ? null : this.#assignWoken(at);
 
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
     const { pairs, isComplete } = this.#runPass(maxPairs, at);
@@ -127,6 +129,21 @@ export class PlacementController implements Controller {
 
     if (pairs.length + prefetched.length === 0) return null;
     return { type: 'assign', pairs: [...pairs, ...prefetched] };
+  }
+
+  /** If the batch wakes a single task, and no other task waits, returns that task's assignment. */
+  #assignWoken(at: ClusterTime): Command | null {
+    const { scheduler } = this;
+    const task = findLoneWokenTask(scheduler, at);
+    if (task === null) return null;
+
+    // No task waits, so this pass only brings the scheduler's index of the nodes up to date.
+    const { isComplete } = this.#runPass(0, at);
+    const pairs = isComplete ? planWokenTask(scheduler, task) : [];
+    if (pairs.length === 0) return null;
+
+    scheduler.inFlight.addAssignments(scheduler.state, pairs);
+    return { type: 'assign', pairs };
   }
 
   /** Called when a batch that went through `complete` was applied. */

@@ -13,8 +13,9 @@ import {
 import type { ClientMiddleware } from '../client/quorate-client.js';
 import type { StoppedError } from '../worker/executors/errors.js';
 import { peekReason } from '../worker/executors/handler/abort.js';
-import type { Middleware } from '../worker/executors/handler/middleware.js';
+import { FOLLOWS_RUN, type Middleware } from '../worker/executors/handler/middleware.js';
 import type { HandlerContext } from '../worker/index.js';
+import { findRun, TracedRun } from './traced-run.js';
 
 /**
  * Returns client middleware that creates a producer span for each task, and puts the span's context
@@ -49,37 +50,54 @@ export function traceSubmits(): ClientMiddleware {
  * child tasks continue the trace.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
-  return (_input, handlerContext, next) => {
-    const { handler, taskId, attempt, epoch, headers, signal, dependencyTraces } = handlerContext;
-    const attributes = {
-      ...toAttributes('process', handler, taskId),
-      'quorate.attempt': attempt,
-      'quorate.epoch': epoch,
-      ...(dependencyTraces && { 'quorate.dependencies': dependencyTraces.count }),
+  const middleware: Middleware<{ readonly span: Span }> = (_input, handlerContext, next) => {
+    const run = new TracedRun(handlerContext, (body) => traceAttempt(handlerContext, body));
+    const added = {
+      ...traceSteps(handlerContext, run),
+      get span(): Span {
+        return run.readSpan();
+      },
     };
-    // A span has only one parent, so the traces of the task's dependencies become links.
-    const links = (dependencyTraces?.traceparents ?? []).flatMap(toLink);
-
-    const runHandler = async (span: Span) => {
-      const result = await next({ span, ...traceSteps(handlerContext) });
-      // An attempt that has run out of time has failed, even if its handler returns.
-      const stop = peekReason(signal) as StoppedError | undefined;
-      if (stop?.reason === 'timeout' || stop?.reason === 'deadline')
-        markFailed(span, stop.name, stop.message);
-      return result;
-    };
-
-    const tracer = trace.getTracer('quorate');
-    const options = { kind: SpanKind.CONSUMER, attributes, links };
-    const parent = propagation.extract(ROOT_CONTEXT, headers);
-    return tracer.startActiveSpan(`process ${handler}`, options, parent, (span) =>
-      runInSpan(span, () => runHandler(span)),
-    );
+    return run.call(() => Reflect.apply(next, undefined, [added, run]));
   };
+  return Object.assign(middleware, { [FOLLOWS_RUN]: true });
+}
+
+/** Calls `body` inside the span of the current attempt. */
+function traceAttempt<Result>(
+  handlerContext: HandlerContext,
+  body: (span: Span) => Promise<Result>,
+): Promise<Result> {
+  const { handler, taskId, attempt, headers, dependencyTraces } = handlerContext;
+  const attributes = {
+    ...toAttributes('process', handler, taskId),
+    'quorate.attempt': attempt,
+    // Reading the context's own `epoch` would cause a replay.
+    'quorate.epoch': (findRun(handlerContext) ?? handlerContext).epoch,
+    ...(dependencyTraces && { 'quorate.dependencies': dependencyTraces.count }),
+  };
+  // A span has only one parent, so the traces of the task's dependencies become links.
+  const links = (dependencyTraces?.traceparents ?? []).flatMap(toLink);
+
+  const runHandler = async (span: Span) => {
+    const result = await body(span);
+    // An attempt that has run out of time has failed, even if its handler returns.
+    const stop = peekReason(handlerContext.signal) as StoppedError | undefined;
+    if (stop?.reason === 'timeout' || stop?.reason === 'deadline')
+      markFailed(span, stop.name, stop.message);
+    return result;
+  };
+
+  const tracer = trace.getTracer('quorate');
+  const options = { kind: SpanKind.CONSUMER, attributes, links };
+  const parent = propagation.extract(ROOT_CONTEXT, headers);
+  return tracer.startActiveSpan(`process ${handler}`, options, parent, (span) =>
+    runInSpan(span, () => runHandler(span)),
+  );
 }
 
 /** Returns replacements for the handler's `step` and `runChildren`, which continue the trace. */
-function traceSteps({ step, runChildren }: HandlerContext): object {
+function traceSteps({ step, runChildren }: HandlerContext, run: TracedRun): object {
   const traced: Pick<HandlerContext, 'step' | 'runChildren'> = {
     step: (name, body, options) =>
       step(
@@ -89,7 +107,7 @@ function traceSteps({ step, runChildren }: HandlerContext): object {
       ) as never,
     runChildren(name, children, options) {
       const headers = {};
-      propagation.inject(context.active(), headers);
+      propagation.inject(run.peekContext(), headers);
       return runChildren(
         name,
         children.map((child) => ({ ...child, headers: { ...headers, ...child.headers } })),

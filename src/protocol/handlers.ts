@@ -172,7 +172,8 @@ export interface HandlerContext {
   readonly headers: { readonly [name: string]: string };
   /**
    * The fencing token of this attempt: a number that grows with each assignment in the cluster.
-   * Pass it to systems that must reject writes from older attempts.
+   * Pass it to systems that must reject writes from older attempts. A long handler wakes faster if
+   * it reads `epoch` only inside its steps.
    */
   readonly epoch: number;
   /** 1 for the first try. */
@@ -182,7 +183,8 @@ export interface HandlerContext {
   /**
    * Aborted when the attempt must stop, with a StoppedError as the reason. The task keeps its slots
    * and its unique key until the handler returns. If the handler is still running after
-   * `stopTimeout`, the task is shown as stuck.
+   * `stopTimeout`, the task is shown as stuck. A long handler wakes faster if it leaves this signal
+   * alone, and uses the `signal` that each step gets.
    */
   readonly signal: AbortSignal;
   /** The ids of the task's devices, by kind. No other attempt uses them until this attempt ends. */

@@ -10,6 +10,8 @@
  * - During a rollout of workers, each task prefers one of the versions, and some exclude the new
  *   version (cluster/queries/services/probation.ts).
  *
+ * A woken handler with a long history prefers its last node, where it may not need a replay.
+ *
  * A *class* consists of the tasks of one queue with the same requirements. A class or task that has
  * found no node is *parked*: it remembers the value of a clock that rises whenever a node gains
  * room. A query with that value as `since` skips the nodes that have gained nothing. A query with
@@ -23,15 +25,23 @@ import {
   hasBetterNode,
   isPaced,
 } from '../cluster/queries/nodes/avoidance.js';
+import { mayBeKept } from '../cluster/queries/steps/history.js';
 import { getLastAttemptHold } from '../cluster/queries/tasks/last-attempts.js';
 import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
 import type { Task, TaskSpec } from '../model/task.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
-import type { IndexedNode } from './nodes/node-group.js';
+import { type IndexedNode, SHARE } from './nodes/node-group.js';
 import type { NodeQuery } from './nodes/node-index.js';
+import { isPacked } from './nodes/packing.js';
 import { parkedAt } from './order/class-index.js';
 import type { PassContext } from './pass-context.js';
 import { RolloutSearch } from './rollout-search.js';
+
+/**
+ * A woken task returns to its last node while that node uses at most this much more of its capacity
+ * than the emptiest node. Without a limit, a new worker would never get the tasks that poll.
+ */
+const MAX_EXTRA_LOAD = 1 / 4;
 
 export const hasAttempts = (task: WaitingTask): task is Task =>
   ((task as Partial<Task>).status?.attempts.length ?? 0) > 0;
@@ -114,7 +124,24 @@ export class NodeSearch {
     const outlier = hasAttempts(task) ? null : this.#findOutlierToTry(task, query);
     if (outlier !== null) return outlier;
 
-    return this.find(task, { ...query, accepts: prefers }) ?? this.find(task, query);
+    const preferredQuery = { ...query, accepts: prefers };
+    const best = this.find(task, preferredQuery);
+    if (best === null) return this.find(task, query);
+    return this.#findLastNode(task, preferredQuery, best) ?? best;
+  }
+
+  /** The node that may have kept the task's run, unless that node is much busier than `best`. */
+  #findLastNode(task: WaitingTask, query: NodeQuery, best: IndexedNode): IndexedNode | null {
+    // Packing and reservations keep room free for large tasks, which matters more than a replay.
+    if (!hasAttempts(task) || isPacked(query.requirements) || best.isReserved) return null;
+    const attempt = task.status.attempts.at(-1);
+    if (!mayBeKept(task, attempt)) return null;
+
+    const { state, nodes } = this.#context;
+    const node = state.nodes.get(attempt.nodeId);
+    const last = node && nodes.get(node);
+    if (last === undefined || last.isReserved || !nodes.fits(last, query)) return null;
+    return best.values[SHARE] - last.values[SHARE] <= MAX_EXTRA_LOAD ? last : null;
   }
 
   /**

@@ -15,6 +15,7 @@ import type { Executor } from './executors/executor.js';
 import { checkHandlers, describeHandlers, type HandlerInfo } from './executors/handler/describe.js';
 import { createHandlerExecutor } from './executors/handler/handler.js';
 import { HandlerSets } from './executors/handler/handler-sets.js';
+import { KeptRuns } from './executors/handler/kept-runs.js';
 import { ProcessPool } from './executors/handler/processes/pool.js';
 import { HandlerThreads } from './executors/handler/threads.js';
 import { type HandlerOptions, parseDurationOption } from './options.js';
@@ -128,7 +129,13 @@ export function createHandlers(
   const create = (source: Source): CreatedHandlers => {
     if (!(source instanceof URL))
       return {
-        handler: createHandlerExecutor({ handlers: source, clock, logger, maxBlockMs }),
+        handler: createHandlerExecutor({
+          handlers: source,
+          clock,
+          logger,
+          maxBlockMs,
+          keptRuns: new KeptRuns(),
+        }),
         handlers: Promise.resolve(describeHandlers(source)),
         close: () => {},
       };

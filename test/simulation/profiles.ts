@@ -244,6 +244,8 @@ export interface Plan {
   readonly quickBacklog?: boolean;
   /** Clients also submit handlers with steps, waits and children. */
   readonly steps: boolean;
+  /** If false, the workers replay a handler after every wait. */
+  readonly keepsRuns?: boolean;
   /** The versions that the managers know. Default: those of this build. */
   readonly build?: Versions;
   /** Returns more handlers for the worker in this process. */

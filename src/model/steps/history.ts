@@ -184,6 +184,12 @@ export interface HistoryPage {
   readonly values: readonly CheckpointValue[];
 }
 
+/**
+ * Whether a history is too long to be sent with an assignment. Replaying such a history is worth
+ * avoiding, so the task prefers its last node, whose worker may have kept the handler's run.
+ */
+export const isLongHistory = (length: number): boolean => length > 32;
+
 const WAIT_NOUNS = {
   backoff: 'the next try of step',
   sleep: 'the end of sleep',

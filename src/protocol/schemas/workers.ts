@@ -10,6 +10,7 @@ import type { ApplicationHosts } from '../../model/services/addresses.js';
 import {
   APPENDED_KINDS,
   ENTRY_KINDS,
+  type HistoryEntry,
   type HistoryPage,
   type HistoryWrite,
   MAX_CHILDREN,
@@ -256,21 +257,23 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
   }),
 );
 
+const StoredEntriesSchema = Type.Array(
+  Type.Object({
+    kind: Type.Enum(ENTRY_KINDS),
+    ...ENTRY_FIELDS,
+    /**
+     * The index of the earlier entry that this entry is about, such as the wait that it ends.
+     */
+    ref: Type.Optional(HistoryIndex),
+    code: Type.Optional(Type.Enum(['signalTimeout', 'childFailed', 'cancelled'])),
+  }),
+);
+
 export const HistoryPageSchema = Type.Unsafe<HistoryPage>(
   Type.Object({
     length: Type.Integer({ description: "How many entries the task's history has" }),
     valueCount: Type.Integer({ description: 'How many checkpoint values the task has' }),
-    entries: Type.Array(
-      Type.Object({
-        kind: Type.Enum(ENTRY_KINDS),
-        ...ENTRY_FIELDS,
-        /**
-         * The index of the earlier entry that this entry is about, such as the wait that it ends.
-         */
-        ref: Type.Optional(HistoryIndex),
-        code: Type.Optional(Type.Enum(['signalTimeout', 'childFailed', 'cancelled'])),
-      }),
-    ),
+    entries: StoredEntriesSchema,
     values: ValuesSchema,
   }),
 );
@@ -480,6 +483,15 @@ export const AssignmentFields = {
   arraySize: Type.Integer(),
   /** The beginning of a handler's history, if any. The rest is at GET /v1/nodes/{id}/history. */
   history: HistoryPageSchema,
+  continues: Type.Unsafe<{ readonly epoch: number; readonly ends: readonly HistoryEntry[] }>(
+    Type.Object(
+      { epoch: Type.Integer(), ends: StoredEntriesSchema },
+      {
+        description:
+          'Set if the history is long, and the previous attempt has suspended the task on this node. `epoch` is the epoch of that attempt, and `ends` has the last entries of the history, as far back as they are ends of waits. A worker that still has the suspended handler may continue it instead of replaying it',
+      },
+    ),
+  ),
   stepKey: Type.String({
     description: "The prefix of the keys of the task's steps. Default: `taskId`",
   }),

@@ -32,7 +32,7 @@ export const SLOTS = 2;
 /** Negated, so that a subtree's maximum gives its fewest free devices. */
 export const MINUS_DEVICES = 3;
 /** The free share (0 .. 1) of the scarcest resource. */
-const SHARE = 4;
+export const SHARE = 4;
 /**
  * The number of the node's registration. It breaks ties, so that no plan depends on a Map's order.
  */

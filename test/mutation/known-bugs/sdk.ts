@@ -6,7 +6,7 @@ export const SDK: readonly Mutant[] = [
   mutant(
     'gave-up-and-succeeded',
     'a handler that returns because of its signal counts as succeeded',
-    'src/worker/executors/handler/handler.ts',
+    'src/worker/executors/handler/attempt.ts',
     ' && !this.#noticedStop);',
     ');',
     CONTRACT,

@@ -3,11 +3,12 @@
  *
  * A trial runs a generated program once as a durable task. A point is a moment at which a fault can
  * strike, such as a commit or either end of a step. `judge` throws if the trial differs from the
- * same program run as a plain function.
+ * same program run as a plain function. Every program is tried in both ways: on workers that replay
+ * it after each wait, and on workers that continue its kept run.
  */
 import t from '../../support/exact-tap.js';
 import { SimRandom } from '../../support/simulated/random.js';
-import { FAULTS, type Fault, ProgramCluster, Trial } from './reference/cluster.js';
+import { FAULTS, type Fault, ProgramCluster, Trial, WAYS, type Way } from './reference/cluster.js';
 import { judge } from './reference/judge.js';
 import { generateProgram, generateWideProgram, type Program } from './reference/programs.js';
 
@@ -33,9 +34,23 @@ async function check(
   plan: FaultPlan,
   generate = generateProgram,
 ): Promise<string | null> {
+  for (const way of WAYS) {
+    const violation = await checkWay(way, seed, size, plan, generate);
+    if (violation !== null) return `${way}, ${violation}`;
+  }
+  return null;
+}
+
+async function checkWay(
+  way: Way,
+  seed: number,
+  size: number,
+  plan: FaultPlan,
+  generate: typeof generateProgram,
+): Promise<string | null> {
   const random = new SimRandom(seed, 'program');
   const program = generate(random, size);
-  const cluster = new ProgramCluster(seed);
+  const cluster = new ProgramCluster(seed, way);
   // The first trial has no faults, and counts the points. The loops below reuse this variable, so
   // that an error can name the faults of its trial.
   let trial = new Trial([]);
@@ -105,4 +120,15 @@ t.test('a task survives any number of crashes, if a step finishes between them',
   await cluster.scenario.run(() => cluster.run(program, trial));
   await judge(program, trial);
   t.equal(cluster.scenario.world.stats.workerCrashes, 12);
+});
+
+t.test('the two ways differ: a continued handler is called only once', async (t) => {
+  const body = { type: 'loop', times: 5, body: { type: 'sleep', ms: 150 } } as const;
+  const runs = { replayed: 0, continued: 0 };
+  for (const way of WAYS) {
+    const [cluster, trial] = [new ProgramCluster(1, way), new Trial([])];
+    await cluster.scenario.run(() => cluster.run({ body, joins: false }, trial));
+    runs[way] = trial.runs;
+  }
+  t.same(runs, { replayed: 6, continued: 1 });
 });

@@ -3,6 +3,7 @@ import type { Json } from '../../../src/model/task.js';
 import { sleep } from '../../../src/shared/clock.js';
 import type { ConnectionPort } from '../../../src/worker/connection/port.js';
 import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
+import { KeptRuns } from '../../../src/worker/executors/handler/kept-runs.js';
 import { createIdentity, type WorkerIdentity } from '../../../src/worker/identity.js';
 import {
   type HandlerContext,
@@ -25,6 +26,9 @@ import type { WorkInput } from '../workload.js';
 import type { World } from './world.js';
 
 const SLOTS = 6;
+
+/** The garbage collector must not decide the course of a simulation. */
+const holdStrongly = <Run>(run: Run) => ({ deref: () => run });
 
 /**
  * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
@@ -90,20 +94,21 @@ export class SimWorker {
         devices: { gpu: ['0', '1', '2'] },
         handlers,
         advertise: this.nodeId,
-        ...(servers && {
-          executors: {
-            handler: createHandlerExecutor({
-              handlers,
-              clock: process.clock,
-              logger: world.logger(process),
-              maxBlockMs: 300_000,
-            }),
+        executors: {
+          handler: createHandlerExecutor({
+            handlers,
+            clock: process.clock,
+            logger: world.logger(process),
+            maxBlockMs: 300_000,
+            ...(world.plan.keepsRuns !== false && { keptRuns: new KeptRuns(holdStrongly) }),
+          }),
+          ...(servers && {
             exec: world.plan.mailers
               ? simulateMailers(world, process, this.nodeId, servers)
               : servers,
             ...(world.plan.services && { container: servers }),
-          },
-        }),
+          }),
+        },
         connection: this.#overhear(
           process,
           world.lines(process, this.nodeId, this.#random.fork('lines'), () => this.caller),

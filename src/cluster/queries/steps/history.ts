@@ -5,10 +5,15 @@
  */
 
 import type { TaskId } from '../../../model/ids.js';
-import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../../model/steps/history.js';
+import {
+  type CheckpointValue,
+  type HistoryEntry,
+  type HistoryPage,
+  isLongHistory,
+} from '../../../model/steps/history.js';
 import { measureName } from '../../../model/steps/names.js';
 import { hasIrreversibleWork } from '../../../model/steps/undo.js';
-import type { Task } from '../../../model/task.js';
+import type { Attempt, Task } from '../../../model/task.js';
 import { hasBegun, hasHistory } from '../../../model/tasks/attempts.js';
 import { compressedBytes } from '../../../model/tasks/payload-size.js';
 import type { ClusterState, TaskEntry } from '../../state/state.js';
@@ -125,6 +130,9 @@ export function getStepKey({ tasks }: ClusterState, { id, own, status }: Task): 
 /** What reading one record counts towards the size of a page. */
 const READ_BYTES = 1024;
 
+const measureRead = ({ name, payload }: HistoryEntry | CheckpointValue): number =>
+  READ_BYTES + measureName(name) + compressedBytes(payload);
+
 /**
  * Entries from index `from` on, then values. The page ends with the record that reaches `maxBytes`.
  * Without `valuesFrom`, it has no values.
@@ -144,14 +152,36 @@ export function readHistory(
   for (let index = from; index < header.length && bytes < maxBytes; index++) {
     const { entry } = readEntry(reader, header, index);
     entries.push(entry);
-    bytes += READ_BYTES + measureName(entry.name) + compressedBytes(entry.payload);
+    bytes += measureRead(entry);
   }
 
   for (let index = valuesFrom ?? valueCount; index < valueCount && bytes < maxBytes; index++) {
     const { at: _, ...value } = readRow(reader, header, 'value', index);
     values.push(value);
-    bytes += READ_BYTES + measureName(value.name) + compressedBytes(value.payload);
+    bytes += measureRead(value);
   }
 
   return { length: header.length, valueCount, entries, values };
+}
+
+/** Whether the worker of this attempt may have kept the handler's run, so that it needs no replay. */
+export const mayBeKept = (
+  { status }: Pick<Task, 'status'>,
+  attempt: Attempt | undefined,
+): attempt is Attempt =>
+  attempt?.outcome === 'suspended' && isLongHistory(status.history?.length ?? 0);
+
+/** The last entries of the history, as far back as they are ends of waits or reach `maxBytes`. */
+export function readLastEnds(reader: Reader, task: Task, maxBytes: number): HistoryEntry[] {
+  const header = headerOf(task);
+  const ends: HistoryEntry[] = [];
+  let bytes = 0;
+
+  for (let index = header.length - 1; index >= 0 && bytes < maxBytes; index--) {
+    const { entry } = readEntry(reader, header, index);
+    if (entry.kind !== 'end') break;
+    ends.push(entry);
+    bytes += measureRead(entry);
+  }
+  return ends.reverse();
 }

@@ -6,7 +6,12 @@
  */
 import { sameJson } from '../../../cluster/codec/json.js';
 import { getApplication } from '../../../cluster/queries/deployments/applications.js';
-import { getStepKey, readHistory } from '../../../cluster/queries/steps/history.js';
+import {
+  getStepKey,
+  mayBeKept,
+  readHistory,
+  readLastEnds,
+} from '../../../cluster/queries/steps/history.js';
 import { declaresPrefetch } from '../../../cluster/queries/tasks/prefetch.js';
 import {
   getDependencyTraces,
@@ -20,6 +25,7 @@ import type { NodeId } from '../../../model/ids.js';
 import { EMPTY_MAP } from '../../../model/options/types.js';
 import { getGroupLimits, queueOf } from '../../../model/queue.js';
 import { paceOf, toTokenBucket } from '../../../model/queues/rate-limit.js';
+import { isLongHistory } from '../../../model/steps/history.js';
 import { chooseRulesVersion } from '../../../model/steps/task-rules.js';
 import {
   type FullTask,
@@ -89,11 +95,6 @@ function addPrefetch(assignment: Assignment, { options, status }: Task, state: C
 
 /** A worker reads the rest of a longer history itself, so that an update stays small. */
 const FIRST_PAGE_BYTES = 32 << 10;
-/**
- * A history with more entries than this is not sent with the assignment. The worker has to request
- * it anyway, and may still have the first entries from an earlier run.
- */
-const MAX_INLINE_ENTRIES = 32;
 
 /**
  * Adds what the steps of a handler need, above all the *history*, which records the steps that
@@ -116,10 +117,17 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
 
   const isEmpty = header === null || header.length + header.counts.value === 0;
   if (isEmpty) return;
-  // The worker of a running attempt has its history already.
-  const maxBytes = state === 'running' || header.length > MAX_INLINE_ENTRIES ? 0 : FIRST_PAGE_BYTES;
+  // The worker of a running attempt has its history already. The worker has to request a long
+  // history anyway, and may still have the first entries from an earlier run.
+  const maxBytes = state === 'running' || isLongHistory(header.length) ? 0 : FIRST_PAGE_BYTES;
   const history = readHistory(reader, task, { from: 0, valuesFrom: 0 }, maxBytes);
   Object.assign(assignment, { history });
+
+  const previous = task.status.attempts.at(-2);
+  if (state !== 'running' && mayBeKept(task, previous) && previous.nodeId === task.status.nodeId) {
+    const ends = readLastEnds(reader, task, FIRST_PAGE_BYTES);
+    Object.assign(assignment, { continues: { epoch: previous.epoch, ends } });
+  }
 }
 
 /**
@@ -208,7 +216,7 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
 /** The approximate size of an assignment as JSON. */
 export function assignmentBytes(assignment: Assignment): number {
   const { run, headers, labels, rateLimits, parameters, history, config } = assignment;
-  const { secretValues, registryLogin } = assignment;
+  const { continues, secretValues, registryLogin } = assignment;
 
   const parts = [
     headers,
@@ -216,6 +224,7 @@ export function assignmentBytes(assignment: Assignment): number {
     rateLimits,
     parameters,
     history,
+    continues,
     config,
     secretValues,
     registryLogin,

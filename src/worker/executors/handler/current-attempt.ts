@@ -37,7 +37,7 @@ export const runAs = <T>(attempt: CodeOwner, code: () => T): T => owner.run(atte
 export const getCurrentOwner = (): CodeOwner | null => owner.getStore() ?? null;
 
 /**
- * The key under which a handler's context holds its attempt. The symbol is global, because the
+ * The key under which a handler's context holds its run (run.ts). The symbol is global, because the
  * `quorate` command and a handler module each have a copy of this code.
  */
 export const ATTEMPT = Symbol.for('quorate.attempt');

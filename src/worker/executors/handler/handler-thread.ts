@@ -11,6 +11,7 @@ import { refuseBatchesInThreads } from './batches/slots.js';
 import { getCurrentOwner } from './current-attempt.js';
 import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
+import { KeptRuns } from './kept-runs.js';
 import { loadHandlers } from './load-handlers.js';
 import { listNodeFlags, registerTsxInThread } from './register-tsx.js';
 import { ATTEMPT_TAG, readOwnThreadId } from './thread-programs.js';
@@ -105,6 +106,7 @@ async function serve(): Promise<void> {
     clock: systemClock,
     logger,
     maxBlockMs: NO_LIMIT_MS,
+    keptRuns: new KeptRuns(),
   });
 
   parentPort?.on('message', (command: ThreadCommand) => onCommand(executor, command));

@@ -93,13 +93,26 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
 export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
 export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
 export const DROPS_RESULT = Symbol.for('quorate.dropsResult');
+/** Marks a middleware function that passes a `RunFollower` as the second argument of `next`. */
+export const FOLLOWS_RUN = Symbol.for('quorate.followsRun');
+
+/**
+ * Middleware wraps one attempt, so a handler with middleware is replayed in each attempt. The
+ * exception is our own middleware for tracing, which can follow a kept run (kept-runs.ts) through
+ * several attempts. Its `next` stays pending while the run is kept.
+ */
+export interface RunFollower {
+  onSuspended(error: unknown): void;
+  onContinued(): void;
+}
+
 /**
  * A suspended handler may never settle, so its middleware gets a SuspendedError from `next`
  * instead.
  */
 export interface Suspendable {
   /** Sets who gets that error. The innermost middleware calls this last, and so wins. */
-  [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
+  [ON_SUSPENDED]: (listener: (error: unknown) => void, follower?: RunFollower) => void;
   /**
    * Tells the attempt that the code inside the middleware with this listener has ended, and
    * how. If this returns a promise, the middleware's `next` waits for that promise.
@@ -119,13 +132,29 @@ export function applyMiddleware(chain: readonly Middleware[], handler: Handler):
   return wrapped;
 }
 
+const extendWithValues = (context: HandlerContext, added: object): HandlerContext => ({
+  ...context,
+  ...added,
+});
+
+/** Slower than a spread, but does not read the fields that differ between attempts. */
+const extendWithGetters = (context: HandlerContext, added: object): HandlerContext =>
+  Object.defineProperties({} as HandlerContext, {
+    ...Object.getOwnPropertyDescriptors(context),
+    ...Object.getOwnPropertyDescriptors(added),
+  });
+
 function wrapOnce(middleware: Middleware, inner: Handler): Handler {
+  // Other middleware may call ours by hand, and must still see each attempt.
+  const followsRun = FOLLOWS_RUN in middleware;
+  const extend = followsRun ? extendWithGetters : extendWithValues;
+
   return (input, context) => {
     const attempt = context as Partial<Suspendable>;
     /** The latest call of `next`. A middleware that catches its error has no result to pass on. */
     let latest: { readonly result: Promise<never>; hasFailed: boolean } | undefined;
 
-    const next = (added?: object) => {
+    const next = (added?: object, follower?: RunFollower) => {
       const { promise: result, resolve, reject } = defer<never>();
       const call = { result, hasFailed: false };
       latest = call;
@@ -135,8 +164,8 @@ function wrapOnce(middleware: Middleware, inner: Handler): Handler {
       };
 
       try {
-        attempt[ON_SUSPENDED]?.(fail);
-        const returned = inner(input, added === undefined ? context : { ...context, ...added });
+        attempt[ON_SUSPENDED]?.(fail, followsRun ? follower : undefined);
+        const returned = inner(input, added === undefined ? context : extend(context, added));
         const settled = Promise.resolve(returned as never);
         settled.finally(() => attempt[NEXT_SETTLED]?.(fail, settled)).then(resolve, fail);
       } catch (error) {

@@ -1,5 +1,6 @@
 import pLimit from 'p-limit';
 import { QuorateClient } from '../../../../src/client/index.js';
+import { isLongHistory } from '../../../../src/model/steps/history.js';
 import { sleep } from '../../../../src/shared/clock.js';
 import type { HandlerContext } from '../../../../src/worker/index.js';
 import { SimFailure } from '../../../support/simulated/failure.js';
@@ -14,6 +15,10 @@ import type { Result } from './reference.js';
 export const FAULTS = ['crash', 'failover', 'silent', 'deploy', 'cancel'] as const;
 export type Fault = (typeof FAULTS)[number];
 
+/** What the workers do with a handler after a wait, if they have the choice. */
+export const WAYS = ['replayed', 'continued'] as const;
+export type Way = (typeof WAYS)[number];
+
 /** The signals that each task gets. Two have the same value, which must not make them one. */
 export const CHAT = ['hello', 'hello', 'bye'];
 
@@ -26,6 +31,8 @@ export class Trial {
   readonly faults: ReadonlyMap<number, Fault>;
   /** A point is a commit, the start of a run, either end of a step's body, or a new outcome. */
   points = 0;
+  /** How often a handler was called. */
+  runs = 0;
   result: Result | null = null;
 
   constructor(faults: Iterable<readonly [number, Fault]>) {
@@ -55,19 +62,22 @@ export class ProgramCluster {
   readonly #client: QuorateClient;
   readonly #trials = new Map<string, Trial>();
   readonly #limiters = new Map<Process, ReturnType<typeof pLimit>>();
+  readonly #way: Way;
   readonly #hasRateLimit: boolean;
   #current: Trial | null = null;
   /** The node that started a handler most recently. */
   #nodeId = 'w1';
   #faultsInProgress = 0;
 
-  constructor(seed: number) {
+  constructor(seed: number, way: Way = 'replayed') {
+    this.#way = way;
     this.#hasRateLimit = seed % 4 !== 0;
     this.scenario = new Scenario('reference', seed, {
       managers: 3,
       workers: 2,
       timing: TIMING,
       hurried: null,
+      keepsRuns: way === 'continued',
       maxFinishedTasks: 20,
       maxPendingCommands: 20_000,
       handlers: (process) => ({
@@ -143,6 +153,11 @@ export class ProgramCluster {
     let position = 0;
     this.#nodeId = process.name;
     this.#passPoint();
+    trial.runs++;
+
+    // Only a run with a long history is kept. Each read adds an entry, but no point.
+    if (this.#way === 'continued')
+      for (let count = 0; !isLongHistory(count); count++) context.getCheckpoint(`padding ${count}`);
 
     return interpret(job, {
       bank: trial.bank,

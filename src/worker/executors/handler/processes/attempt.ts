@@ -53,7 +53,7 @@ export function createStart(call: ProcessCall, proxies: Handlers, clock: Clock):
 /**
  * An attempt that runs in a handler process. Inside the worker, the attempt runs an ordinary
  * handler, called the proxy, which forwards the input and the context to the process. So results,
- * errors, progress, chunks and checkpoints follow the rules of handler.ts. The attempt is done when
+ * errors, progress, chunks and checkpoints follow the rules of ../attempt.ts. The attempt is done when
  * the proxy has its outcome, and the process has stopped working on the attempt's call (call.ts).
  */
 class ProcessAttempt implements RunningAttempt, CallMember {

@@ -22,7 +22,10 @@ import { toDerivedName } from './requests.js';
 import type { RetryPolicy } from './retries.js';
 import type { TryStream } from './try-stream.js';
 
-/** What the steps need of their attempt. */
+/**
+ * What the steps need of their attempt. When another attempt continues the run, all members are
+ * replaced, so read them from the host at each use.
+ */
 export interface StepsHost {
   readonly assignment: Assignment;
   readonly port: HistoryPort;
@@ -32,6 +35,8 @@ export interface StepsHost {
   readonly errorClasses: readonly ErrorClass[];
   /** Turns a stored value into what the handler gets (../../value-rule.ts). */
   readonly decode: Decoder;
+  /** What a step leaves behind, such as a timer that throws, must not fail a later attempt. */
+  runBody<Value>(body: () => Value): Value;
   getSignal(isCancellable: boolean): AbortSignal;
   /** Whether code has learnt that the attempt must stop, and so may have returned early. */
   hasNoticedStop(): boolean;

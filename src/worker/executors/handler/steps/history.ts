@@ -70,7 +70,7 @@ interface Queued {
 }
 
 export class HistorySync {
-  readonly #port: HistoryPort;
+  #port: HistoryPort;
   readonly #clock: Clock;
   readonly #listener: HistoryListener;
   #length: number;
@@ -135,6 +135,15 @@ export class HistorySync {
     this.#isClosed = true;
     for (const { onDone } of [...this.#inFlight.splice(0), ...this.#queue.splice(0)])
       onDone?.(false);
+  }
+
+  /** Goes on in another attempt. `entries` have been appended since `close`. */
+  reopen(port: HistoryPort, entries: readonly HistoryEntry[]): void {
+    this.#port = port;
+    this.#seq = 0;
+    this.#isClosed = false;
+    this.#add(entries);
+    port.watch((grown) => this.#onGrown(grown));
   }
 
   #start(): void {

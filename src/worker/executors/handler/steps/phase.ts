@@ -31,7 +31,7 @@ interface EndedStage {
 const isEnded = (stage: Stage): stage is EndedStage => 'isAborted' in stage;
 
 /** The worker's request to end the attempt. */
-interface Stop {
+export interface Stop {
   readonly reason: StopReason;
   /** The stop is a timeout that costs each running step a try, but does not use up an attempt. */
   readonly isTimeoutInStep: boolean;
@@ -47,8 +47,8 @@ interface Stop {
  *   suspended    the same in later turns. If the handler goes on after all, its task is resumed
  *   ended        the run has ended in any other way, or its task has been resumed
  *
- * A run never returns to an earlier phase. Only its first finish and its first abort count, and an
- * abort overrides a finish.
+ * A run returns to an earlier phase only if another attempt continues it after a suspension. Only
+ * its first finish and its first abort count, and an abort overrides a finish.
  */
 export class Phase {
   /**
@@ -101,6 +101,16 @@ export class Phase {
     const stage = this.#stage;
     if (isEnded(stage)) this.#stage = { ...stage, isAborted: true };
     else if (stage.name !== 'aborting') this.#stage = { name: 'aborting', end };
+  }
+
+  /** Whether the handler only waits, and nothing has happened to the run since its suspension. */
+  get isSuspended(): boolean {
+    const { name } = this.#stage;
+    return (name === 'suspending' || name === 'suspended') && !this.isAborted && this.stop === null;
+  }
+
+  reopen(): void {
+    this.#stage = { name: 'running' };
   }
 
   /** Ends the run, or moves a run that has ended on to a later phase. */

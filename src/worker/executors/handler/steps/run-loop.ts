@@ -7,7 +7,10 @@
  * 2. It starts the bodies of the steps that are due. If the task is being undone, the only such
  *    step is the next `undo` (undos.ts).
  * 3. It ends the run, if no body is running and no write is under way.
+ *
+ * A run that has ended in a suspension can be reopened by the task's next attempt (kept-runs.ts).
  */
+import type { HistoryEntry } from '../../../../model/steps/history.js';
 import { codedError } from '../../errors.js';
 import { type StopReason, safeString } from '../../executor.js';
 import {
@@ -195,6 +198,30 @@ export class RunLoop {
     this.#host.onEnd(end);
     if (!this.#host.isWorkerClosing() && !bodies.leavesRetry)
       unanswered.reject(steps, describeEnd(end));
+  }
+
+  /** How many entries the run has, or null unless the run is suspended and may be reopened. */
+  get suspendedLength(): number | null {
+    const { phase, replay, sync, unanswered } = this.#run;
+    // A cancel has aborted the handler's signal, and a new attempt would not know of that.
+    const isCancelled = replay.cancelIndex !== null;
+    // A timer or a query outside the steps would begin anew in a replay.
+    const awaitsOutsideSteps = replay.awaitedMs > 0;
+    const hasLeftSteps = unanswered.hasRejected || unanswered.calls.size > 0;
+
+    const isInDoubt = isCancelled || awaitsOutsideSteps || hasLeftSteps;
+    return phase.isSuspended && !isInDoubt ? sync.length : null;
+  }
+
+  /** Reverses `#end`, once the host stands for the next attempt. */
+  reopen(ends: readonly HistoryEntry[]): void {
+    const { phase, sync, linger, bodies, unanswered } = this.#run;
+    phase.reopen();
+    linger.onActivity();
+    bodies.reopen();
+    unanswered.reopen();
+    sync.reopen(this.#host.port, ends);
+    this.schedule();
   }
 
   /**

@@ -8,25 +8,23 @@ import { collectResults, readPages, streamResults } from '../../results.js';
 import type { Call, StepsHost } from './calls.js';
 
 export class RunResults {
-  readonly #port: StepsHost['port'];
-  readonly #decode: StepsHost['decode'];
+  readonly #host: StepsHost;
   readonly #budget: ResultBudget;
 
-  constructor({ port, decode, assignment }: StepsHost) {
-    this.#port = port;
-    this.#decode = decode;
-    this.#budget = new ResultBudget(assignment);
+  constructor(host: StepsHost) {
+    this.#host = host;
+    this.#budget = new ResultBudget(host.assignment);
   }
 
   collectDependencies(read: ResultReader): Promise<DependencyResult[]> {
-    return collectResults(this.#budget.limit(null, read), this.#decode);
+    return collectResults(this.#budget.limit(null, read), this.#host.decode);
   }
 
   /** The values of the children with this name, in order. */
   async collectValues(name: string): Promise<unknown[]> {
     const values: unknown[] = [];
     const read = this.#budget.limit(name, this.#toReader(name));
-    for await (const { value } of streamResults(read, this.#decode)) values.push(value);
+    for await (const { value } of streamResults(read, this.#host.decode)) values.push(value);
     return values;
   }
 
@@ -36,7 +34,7 @@ export class RunResults {
     inTurn: <Page>(page: Promise<Page>) => Promise<Page>,
   ): AsyncGenerator<DependencyResult> {
     const read = this.#toReader(name);
-    for await (const result of streamResults((cursor) => inTurn(read(cursor)), this.#decode)) {
+    for await (const result of streamResults((cursor) => inTurn(read(cursor)), this.#host.decode)) {
       // The managers hide a child that had not succeeded in time, because it may be retried later.
       yield result.state === 'succeeded' ? result : { ...result, state: 'failed' };
     }
@@ -48,7 +46,9 @@ export class RunResults {
     const read = this.#toReader(name);
     const pages = omitsResults
       ? readPages(read)
-      : readPages(this.#budget.limit(name, read), (page) => decodeToValues(page, this.#decode));
+      : readPages(this.#budget.limit(name, read), (page) =>
+          decodeToValues(page, this.#host.decode),
+        );
 
     const started: StartedChild[] = [];
     let index = 0;
@@ -67,13 +67,13 @@ export class RunResults {
 
   async #listHalfDone(entryIndex: number): Promise<Set<string>> {
     const ids = new Set<string>();
-    const read: ResultReader = (cursor) => this.#port.readFailedChildren(entryIndex, cursor);
+    const read: ResultReader = (cursor) => this.#host.port.readFailedChildren(entryIndex, cursor);
     for await (const page of readPages(read))
       for (const { id, needsUndo } of page) if (needsUndo) ids.add(id);
     return ids;
   }
 
   #toReader(name: string): ResultReader {
-    return (cursor) => this.#port.readChildren(name, cursor);
+    return (cursor) => this.#host.port.readChildren(name, cursor);
   }
 }

@@ -62,7 +62,7 @@ export class Bodies {
    */
   outcomes: 'unknown' | 'complete' | 'incomplete' = 'unknown';
   readonly backoffs: Backoffs;
-  readonly cancelWatch = new CancelWatch();
+  cancelWatch = new CancelWatch();
   readonly #host: StepsHost;
   readonly #replay: Replay;
   readonly #mask: SecretMask;
@@ -84,7 +84,19 @@ export class Bodies {
     this.#mask = mask;
     this.#run = run;
     this.backoffs = new Backoffs(host, replay, run.onChange);
-    host.port.watchClosing(() => {
+    this.#watchClosing();
+  }
+
+  /** Forgets what was only true of the previous attempt. No body runs or is due at this time. */
+  reopen(): void {
+    this.outcomes = 'unknown';
+    this.#hasFinishedStep = false;
+    this.cancelWatch = new CancelWatch();
+    this.#watchClosing();
+  }
+
+  #watchClosing(): void {
+    this.#host.port.watchClosing(() => {
       this.#isWorkerClosing = true;
     });
   }
@@ -229,7 +241,7 @@ export class Bodies {
     } else if (!this.#run.writer.hasUnstoredNotes) {
       this.due.delete(call);
       this.#starting.delete(call);
-      void step.context.runInAsyncScope(() => this.#runBody(call, step));
+      void step.context.runInAsyncScope(() => this.#host.runBody(() => this.#runBody(call, step)));
     }
   }
 

@@ -2,7 +2,8 @@
  * One run of a handler with steps. Suppose that a handler charges a card in a step, and then sleeps
  * for three days. The worker must store the charge before the handler learns of it, and must notice
  * that the handler now only waits, so that the task can give up its slot. Three days later, another
- * run executes the same code from its first line (replay.ts).
+ * run executes the same code from its first line (replay.ts), unless the worker still has this run
+ * (../kept-runs.ts).
  *
  * A call such as `step` or `sleep` only appends entries to the task's history, and the handler gets
  * its answers only from that history. So a first run and a replay are the same code. Whenever the
@@ -43,7 +44,11 @@
 
 import { AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
-import { type CheckpointValue, MAX_STEPS } from '../../../../model/steps/history.js';
+import {
+  type CheckpointValue,
+  type HistoryEntry,
+  MAX_STEPS,
+} from '../../../../model/steps/history.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type {
   CheckpointOptions,
@@ -55,7 +60,7 @@ import type {
   StepOptions,
 } from '../../../../protocol/handlers.js';
 import { codedError, StoppedError } from '../../errors.js';
-import { type ResultReader, type StopReason, stoppedState } from '../../executor.js';
+import type { ResultReader, StopReason } from '../../executor.js';
 import { isResultsTooLarge } from '../../result-budget.js';
 import type { SecretMask } from '../../secret-mask.js';
 import {
@@ -94,6 +99,7 @@ import { RunLoop } from './run-loop.js';
 import { RunResults } from './run-results.js';
 import { Answers } from './settle-calls.js';
 import { Bodies } from './step-bodies.js';
+import { beginStop } from './stops.js';
 import { listWrappedErrors } from './stored-errors.js';
 import { StreamWriter } from './stream-writer.js';
 import { Undos } from './undos.js';
@@ -135,7 +141,7 @@ export class Steps {
     this.#checkpoints = new Checkpoints(values, this.#replay, (name, note) =>
       this.#writer.note(note, name),
     );
-    this.#linger = new Linger(host.clock, this.#replay.awaitedMs, host.getTimeoutAt);
+    this.#linger = new Linger(host.clock, this.#replay.awaitedMs, () => host.getTimeoutAt());
 
     this.#sync = new HistorySync(entries.length, host.port, host.clock, {
       onEntry: (entry, index) => {
@@ -309,7 +315,7 @@ export class Steps {
       stored.outcome !== null &&
       stored.outcome.entry.code === undefined &&
       !this.#open.has(stored.key);
-    const isInUndo = this.isUndoRun && this.#isInBody && this.#calledNames.has(name);
+    const isInUndo = this.isUndoRun && this.isInBody && this.#calledNames.has(name);
 
     if (!hasReturned && !isInUndo) {
       const advice = 'streamResults: runChildren with this name must have returned first';
@@ -366,7 +372,7 @@ export class Steps {
       return undefined;
     }
 
-    const payload = this.#isInBody
+    const payload = this.isInBody
       ? this.#checkpoints.getLatest(name)
       : this.#checkpoints.getOutsideSteps(name, this.#answers.seen);
     return payload === null ? undefined : this.#host.decode(payload);
@@ -375,7 +381,7 @@ export class Steps {
   setCheckpoint(name: string, value: unknown, options: CheckpointOptions = {}): Promise<void> {
     this.#onCall();
     const usesSteps = this.#callCount > 0;
-    const isAfterAbort = this.#phase.isAborted && usesSteps && !this.#isInBody;
+    const isAfterAbort = this.#phase.isAborted && usesSteps && !this.isInBody;
     if (this.#unanswered.hasRejected || isAfterAbort) return this.#unanswered.create();
 
     try {
@@ -387,13 +393,13 @@ export class Steps {
       const keptStep = stream?.onCheckpoint(name, keepChunks) ?? null;
 
       const { seen } = this.#answers;
-      const toWrite = this.#isInBody
+      const toWrite = this.isInBody
         ? this.#checkpoints.setInStep(name, payload, seen)
         : this.#checkpoints.setOutsideSteps(name, payload, seen);
 
       // Code that reacts to an answer always runs while the next turn is scheduled. If no turn is
       // scheduled, the handler has moved on by itself, after awaiting something outside its steps.
-      const hasMovedOn = !this.#isInBody && !this.#loop.isScheduled && !this.#answers.hasQueued;
+      const hasMovedOn = !this.isInBody && !this.#loop.isScheduled && !this.#answers.hasQueued;
       if (toWrite !== null && hasMovedOn) this.#checkpoints.onSetAfterAwait(name, seen);
 
       // The first step writes its `begin` entry only later. Write the notes now, because the value
@@ -409,7 +415,7 @@ export class Steps {
   #writeCheckpoint(name: string, item: CheckpointValue | KeptChunks): Promise<void> {
     // If the write fails, only code that is never replayed may see the error. Other code could
     // catch the error, and take a path that its replay would not take.
-    const maySeeError = this.#isInBody || !this.#writer.hasHistory;
+    const maySeeError = this.isInBody || !this.#writer.hasHistory;
 
     return new Promise((resolve, reject) => {
       this.#sync.write(item, (isStored) => {
@@ -431,7 +437,17 @@ export class Steps {
     this.#handlerStream.emit(chunk);
   }
 
-  // What the attempt (handler.ts) asks of its run, and reports to it.
+  // What the attempt (attempt.ts) asks of its run, and reports to it.
+
+  get suspendedLength(): number | null {
+    return this.#loop.suspendedLength;
+  }
+
+  /** Lets another attempt continue this suspended run. `ends` are the entries that the run lacks. */
+  continueWith(host: StepsHost, ends: readonly HistoryEntry[]): void {
+    Object.assign(this.#host, host);
+    this.#loop.reopen(ends);
+  }
 
   /** Whether the handler is only replayed, so that the `undo` functions of its steps can run. */
   get isUndoRun(): boolean {
@@ -448,7 +464,7 @@ export class Steps {
    * answer, and the task is not suspended.
    */
   inTurn<Value>(work: Promise<Value>): Promise<Value> {
-    if (this.#isInBody || this.#phase.hasEnded) return work;
+    if (this.isInBody || this.#phase.hasEnded) return work;
     return new Promise((resolve, reject) => this.#answers.queueWork(work, resolve, reject));
   }
 
@@ -466,7 +482,7 @@ export class Steps {
    * if an earlier run has already come this far, so that a replay does not repeat its output.
    */
   admitOutput(): boolean {
-    if (this.#isInBody) return true;
+    if (this.isInBody) return true;
     if (this.isUndoRun) return false;
     this.#loop.loggedAt = this.#answers.seen;
     return !this.#answers.isReplaying;
@@ -495,37 +511,9 @@ export class Steps {
 
   /** Stops starting the bodies of steps. The handler can continue in another attempt. */
   stop(reason: StopReason): void {
-    if (this.#phase.stop === null) this.#onFirstStop(reason);
+    this.#phase.stop ??= beginStop(reason, this.#host.port, this.#phase, this.#bodies, this.#sync);
     if (reason === 'superseded') this.#sync.close();
     this.#loop.schedule();
-  }
-
-  /** Records the stop. A stop that must not cost the task an attempt becomes a suspension. */
-  #onFirstStop(reason: StopReason): void {
-    if (this.#phase.isAborted || this.#phase.hasEnded) {
-      this.#phase.stop = { reason, isTimeoutInStep: false };
-      return;
-    }
-
-    const { isInBackoff, isRunning, leavesRetry } = this.#bodies;
-    const onlyAwaitsRetry = isInBackoff || (leavesRetry && !isRunning);
-    if (stoppedState(reason) === 'released' && onlyAwaitsRetry) this.#suspendAfterStop();
-
-    const isTimeoutInStep = reason === 'timeout' && this.#bodies.isWithinSteps(this.#sync.isBusy);
-    if (isTimeoutInStep) this.#noteTimeoutAndSuspend();
-    this.#phase.stop = { reason, isTimeoutInStep };
-  }
-
-  #noteTimeoutAndSuspend(): void {
-    const steps = this.#bodies.listTimedOut();
-    const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
-    this.#sync.write(entry, (isStored) => {
-      if (isStored) this.#suspendAfterStop();
-    });
-  }
-
-  #suspendAfterStop(): void {
-    this.#host.port.suspendAfterStop().catch(() => {});
   }
 
   /**
@@ -597,13 +585,13 @@ export class Steps {
     return scope?.owner === this.#host ? scope : null;
   }
 
-  get #isInBody(): boolean {
+  get isInBody(): boolean {
     return this.#scope?.step != null;
   }
 
   /** Whether the calling code is the handler of a task that is being undone, and not an `undo`. */
   get #isOnlyReplayed(): boolean {
-    return this.isUndoRun && !this.#isInBody;
+    return this.isUndoRun && !this.isInBody;
   }
 
   /**
@@ -618,7 +606,7 @@ export class Steps {
   ): Promise<unknown> {
     this.#onCall();
     const leaveUnanswered = () => (kind === 'step' ? this.#unanswered.create() : forever());
-    if (!this.#phase.isRunning && !this.#isInBody) return leaveUnanswered();
+    if (!this.#phase.isRunning && !this.isInBody) return leaveUnanswered();
 
     try {
       this.#admit(kind, name);
@@ -677,7 +665,7 @@ export class Steps {
   }
 
   #requireOutsideBody(name: string): void {
-    if (this.#isInBody)
+    if (this.isInBody)
       throw codedError(
         'nestedStep',
         `'${name}' is inside step '${this.#scope?.step}': move it out of the step`,
@@ -717,7 +705,7 @@ export class Steps {
    */
   #refuse(name: string, error: unknown, leaveUnanswered = forever): Promise<never> {
     this.#fail(toEngineError(name, error));
-    if (!this.#isInBody) return leaveUnanswered();
+    if (!this.isInBody) return leaveUnanswered();
     (this.#scope as Scope).isRefused = true;
     return Promise.reject(error);
   }
@@ -740,7 +728,7 @@ export class Steps {
   #onLostPartRead(name: string, error: Error): void {
     // The step will not run again, so the error is only thrown at the code that has read the part.
     if (this.isUndoRun) return;
-    if (this.#isInBody) (this.#scope as Scope).isRefused = true;
+    if (this.isInBody) (this.#scope as Scope).isRefused = true;
     if (this.#phase.isAborted) return;
     this.#writer.append({ name, isCancellable: true }, describeFailure(error, this.#mask));
     this.#abort(error);
@@ -751,7 +739,7 @@ export class Steps {
     // Middleware and the worker's listeners may see the error after the run, and decide nothing.
     if (this.#phase.hasEnded) return;
 
-    if (this.#isInBody) (this.#scope as Scope).isRefused = true;
+    if (this.isInBody) (this.#scope as Scope).isRefused = true;
     if (!this.isUndoRun) this.#abort(error);
     throw error;
   }

@@ -50,6 +50,11 @@ export class UnansweredSteps {
     this.#schedule();
   }
 
+  /** The run goes on in another attempt, so its calls must not reject until it ends again. */
+  reopen(): void {
+    this.#endMessage = null;
+  }
+
   /**
    * Rejects the calls in the next turn of the event loop, so that a handler which catches the error
    * and retries in a loop cannot block the worker. After more rounds than a task may have steps,

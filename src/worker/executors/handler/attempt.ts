@@ -1,0 +1,628 @@
+/**
+ * One attempt of a task whose work is a handler. In the simple case, the attempt calls the function
+ * with its input and a context, and the returned value or the thrown error becomes the outcome.
+ * Three things complicate that:
+ *
+ * - A function cannot be killed. `stop` aborts the context's signal, and ends the attempt after a
+ *   grace period even if the function is still running. So the end of the attempt (`#hasOutcome`)
+ *   can come before the end of the function (`#isRunOver`).
+ * - If the handler uses steps, checkpoints or `emit`, a `Steps` object decides when its run ends
+ *   (steps/steps.ts). For example, the task may be suspended while the function awaits a sleep.
+ * - Instead of calling the function, an attempt may continue the run that the previous attempt has
+ *   suspended (kept-runs.ts).
+ *
+ * An attempt normally goes through `#call`, `onHandlerEnd` (the function has settled), `#onRunEnd`
+ * (its steps are stored, too) and `#end`. A stop goes through these stages:
+ *
+ * 1. `stop` records the first reason, and aborts the signals.
+ * 2. A batched item may first wait for its batch's call, which other items need (`#deferGrace`).
+ * 3. The grace period, which users know as the stop timeout, runs (`#endWithin`).
+ * 4. `#onGraceEnded` ends the attempt. Only a preempted handler that has not noticed the stop may
+ *    go on, until it returns or is stopped for another reason.
+ */
+import type { HistoryEntry } from '../../../model/steps/history.js';
+import { STOPPED_IN_BATCH } from '../../../model/tasks/attempts.js';
+import { formatErrorChain } from '../../../model/tasks/error-text.js';
+import {
+  type AnySchema,
+  type ErrorClass,
+  type Handler,
+  type HandlerContext,
+  withInput,
+} from '../../../protocol/handlers.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { Clock } from '../../../shared/clock.js';
+import { defer } from '../../../shared/deferred.js';
+import type { Logger } from '../../../shared/logger.js';
+import type { Decoder } from '../../../shared/payload.js';
+import type { AttemptResources } from '../../resources/attempt-resources.js';
+import { countHandler } from '../../shared/native-hang-limit.js';
+import { describeThrown } from '../describe-thrown.js';
+import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.js';
+import {
+  asUnstarted,
+  createOutcome,
+  type ExecutionOutcome,
+  type ExecutorHooks,
+  formatStopReason,
+  type HistoryPort,
+  mayRunToEnd,
+  type RunningAttempt,
+  type StopReason,
+  stoppedOutcome,
+  withOutput,
+} from '../executor.js';
+import { SecretMask } from '../secret-mask.js';
+import { getDecoder } from '../value-rule.js';
+import { abortAndWatch, peekReason } from './abort.js';
+import type { BatchSettings } from './batches/batched.js';
+import type { Batcher } from './batches/batcher.js';
+import { mustRunAlone } from './batches/isolation.js';
+import { ItemCall } from './batches/item-call.js';
+import { createContext } from './context.js';
+import { type CodeOwner, runAs } from './current-attempt.js';
+import { GracePeriod } from './grace-period.js';
+import { isThenable } from './json-loss.js';
+import type { KeptRuns } from './kept-runs.js';
+import { reportProgress } from './progress.js';
+import { valueToOutcome } from './returned-value.js';
+import { type AttemptOfRun, HandlerRun } from './run.js';
+import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.js';
+import { isChild, withDetails } from './steps/failed-children.js';
+import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
+import { followsBackoff } from './steps/limiter-waits.js';
+import {
+  captureInput,
+  type ParsedInput,
+  type ResumedInput,
+  resumeInput,
+} from './steps/parsed-input.js';
+import { Pacer } from './steps/replay-pace.js';
+import { Steps } from './steps/steps.js';
+import { isSuspension } from './steps/unsettled-calls.js';
+
+/** A handler that has been wrapped in its middleware and in the check of its input. */
+interface PreparedHandler {
+  readonly run: Handler;
+  readonly errors: readonly ErrorClass[];
+}
+
+export interface AttemptOptions {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /**
+   * How long a handler without a timeout may block the main loop. It is null if the handlers only
+   * forward their calls to another process, and so are never the cause of a block.
+   */
+  readonly maxBlockMs: number | null;
+  /** How the handlers get their values. By default, they get JavaScript values. */
+  readonly getDecoder?: typeof getDecoder;
+  /** Without this, a handler is replayed after every wait. */
+  readonly keptRuns?: KeptRuns;
+}
+
+/** PERF: this class is on the hot path, so it creates its timer and AbortController lazily. */
+export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
+  readonly #done = defer<ExecutionOutcome>();
+  readonly done = this.#done.promise;
+  onIdleChanged: CodeOwner['onIdleChanged'];
+  readonly assignment: Assignment;
+  readonly hooks: ExecutorHooks;
+  readonly resources: AttemptResources;
+  readonly #batcher: Batcher;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #maxBlockMs: number | null;
+  readonly #keptRuns: KeptRuns | undefined;
+  readonly decode: Decoder;
+  /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
+  #timeoutAt: number;
+  #wasHandlerCalled = false;
+  #hasOutcome = false;
+  /** The run is over, as by a return or a suspension. The attempt may have ended before that. */
+  #isRunOver = false;
+  #resolveLeftover: (() => void) | null = null;
+
+  #stopReason: StopReason | null = null;
+  /** The handler's code has seen that its signal is aborted (abort.ts). */
+  #noticedStop = false;
+  #isWorkerClosing = false;
+  #grace: GracePeriod | null = null;
+  /** The attempt has been preempted, and has not been stopped for any other reason. */
+  #isOnlyPreempted = false;
+  /** The attempt is waiting for a batch whose call has not been asked to stop. */
+  #awaitsBatch = false;
+  /** The stop timeout that will begin when the attempt no longer waits for its batch. */
+  #deferredGraceMs: number | null = null;
+
+  #contextController: AbortController | null = null;
+  /** The controller for steps inside `nonCancellable`. A cancel does not abort its signal. */
+  #nonCancellableController: AbortController | null = null;
+  /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
+  #batchController: AbortController | null = null;
+  #itemCall: ItemCall | null = null;
+
+  readonly #handler: PreparedHandler;
+  readonly #run: HandlerRun;
+  steps: Steps | null = null;
+  /** The input as the handler's schema has parsed it. It is stored when the first step begins. */
+  #parsedInput: ParsedInput | null = null;
+
+  constructor(
+    assignment: Assignment,
+    handler: PreparedHandler,
+    input: unknown,
+    hooks: ExecutorHooks,
+    resources: AttemptResources,
+    batcher: Batcher,
+    options: AttemptOptions,
+  ) {
+    this.assignment = assignment;
+    this.hooks = hooks;
+    this.resources = resources;
+    this.#batcher = batcher;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    this.#maxBlockMs = options.maxBlockMs;
+    this.decode = (options.getDecoder ?? getDecoder)(assignment);
+    this.#timeoutAt = options.clock.nowMs() + (assignment.timeout || Number.POSITIVE_INFINITY);
+    this.#handler = handler;
+    this.#keptRuns = options.keptRuns;
+
+    const kept = options.keptRuns?.take(assignment, resources);
+    this.#run = kept?.run ?? new HandlerRun(this);
+    if (kept) this.#continue(kept.ends);
+    else if (assignment.history === undefined) this.#call(input);
+    else this.#runWithHistory(assignment.history, input);
+  }
+
+  /** Takes over the kept run, and tells the run which of its waits have ended. */
+  #continue(ends: readonly HistoryEntry[]): void {
+    this.steps = this.#run.moveTo(this);
+    this.#countAsCalled();
+    this.steps.continueWith(this.#createStepsHost(), ends);
+  }
+
+  #countAsCalled(): void {
+    this.#wasHandlerCalled = true;
+    countHandler(this.#blockLimitMs, 1);
+  }
+
+  /** Runs a task that has run before, as soon as the rest of its history has been fetched. */
+  #runWithHistory(firstPage: NonNullable<Assignment['history']>, input: unknown): void {
+    loadHistory(firstPage, this.#openHistory())
+      .then(async (history) => {
+        const pacer = new Pacer(this.#clock);
+        await pacer.beginReplay(history.entries);
+
+        // After `continueAsNew`, the input of that call replaces the task's own.
+        const { continuedWith } = this.getSteps(history, pacer);
+        if (this.#stopReason === null)
+          this.#call(continuedWith === null ? input : this.decode(continuedWith));
+        else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
+      })
+      .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
+  }
+
+  #call(input: unknown): void {
+    this.#countAsCalled();
+    const { streamLength = 0 } = this.assignment;
+    if (streamLength > 0) this.getSteps().restartStream();
+
+    // Even checking whether the result is a promise can throw, because it can run the handler's
+    // code through a getter, a proxy or a custom `then`.
+    try {
+      const run = this.#run;
+      const { run: handler } = this.#handler;
+      const returned = runAs(run, () => handler(input, createContext(run)));
+      if (isThenable(returned))
+        returned.then(
+          (value) => run.attempt.onHandlerEnd({ type: 'returned', value }),
+          (error) => run.attempt.onHandlerEnd({ type: 'threw', error }),
+        );
+      else this.onHandlerEnd({ type: 'returned', value: returned });
+    } catch (error) {
+      this.onHandlerEnd({ type: 'threw', error });
+    }
+  }
+
+  /** Like `withInput`, but a task that has begun its steps keeps the values that it has seen. */
+  withParsedInput(
+    name: string,
+    schema: AnySchema,
+    raw: unknown,
+    next: (input: unknown) => unknown,
+  ) {
+    const stored = this.steps?.storedInput;
+    if (stored) {
+      const resume = ({ input, update }: ResumedInput): unknown => {
+        if (update !== null) this.steps?.storeInput(update);
+        return next(input);
+      };
+      const resumed = resumeInput(schema, raw, stored);
+      return 'then' in resumed ? resumed.then(resume) : resume(resumed);
+    }
+
+    const capture = (input: unknown): unknown => {
+      this.#parsedInput = captureInput(raw, input);
+      if (this.#parsedInput !== null) this.steps?.storeInput(this.#parsedInput);
+      return next(input);
+    };
+    return withInput(name, schema, raw, capture, schemaErrors);
+  }
+
+  /** Adds this attempt to a batch, and returns the attempt's own result. */
+  joinBatch(settings: BatchSettings, input: unknown, context: HandlerContext): Promise<unknown> {
+    this.#batchController ??= new AbortController();
+    const stopped = this.#batchController.signal;
+
+    const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
+    if (reason !== null) this.#batchController.abort(this.#stoppedError(reason));
+
+    const onStopNoticed = (): void => {
+      this.#noticedStop = true;
+    };
+    this.#itemCall ??= new ItemCall(this.assignment, this.hooks, this.#clock);
+    this.#awaitsBatch = true;
+    return new Promise((resolve, reject) => {
+      const item = {
+        input,
+        context,
+        owner: this,
+        runsAlone: mustRunAlone(this.assignment),
+        stopped,
+        onCallStarted: (size: number) => {
+          this.#itemCall?.onStarted(size, this.#timeoutAt);
+          this.#restartTimeout();
+        },
+        onCallFailed: () => this.#itemCall?.onFailed(),
+        onStopNoticed,
+        onCallStopped: () => this.#endBatchWait(),
+        resolve,
+        reject: (error: unknown) => {
+          this.#endBatchWait();
+          reject(error);
+        },
+      };
+      this.#batcher.add(settings, item);
+    }).finally(() => {
+      this.#endBatchWait();
+      this.onIdleChanged?.(false);
+    });
+  }
+
+  #endBatchWait(): void {
+    this.#awaitsBatch = false;
+    if (this.#deferredGraceMs !== null && !this.#hasOutcome) this.#endWithin(this.#deferredGraceMs);
+  }
+
+  get hasOutcome(): boolean {
+    return this.#hasOutcome;
+  }
+
+  get taskId(): string {
+    return this.assignment.taskId;
+  }
+
+  get epoch(): number {
+    return this.assignment.epoch;
+  }
+
+  get timeoutMs(): number {
+    return this.assignment.timeout;
+  }
+
+  step(...values: Parameters<Steps['step']>): Promise<unknown> {
+    // A wait behind a limiter is not the task's fault (steps/limiter-waits.ts). Suspend the task so
+    // that it can continue, unless it has only one attempt and so must not start again.
+    const timedOutBehindLimiter = this.#stopReason === 'timeout' && followsBackoff();
+    if (timedOutBehindLimiter && this.assignment.maxAttempts > 1)
+      this.#openHistory()
+        .suspendAfterStop()
+        .catch(() => {});
+    return this.getSteps().step(...values);
+  }
+
+  #openHistory(): HistoryPort {
+    const port = this.hooks.openHistory?.();
+    if (port === undefined) throw new Error('steps need the hook openHistory');
+    return port;
+  }
+
+  getSteps(history: StoredHistory = NO_HISTORY, pacer?: Pacer): Steps {
+    if (this.steps !== null) return this.steps;
+    this.steps = new Steps(this.#createStepsHost(), history, pacer ?? new Pacer(this.#clock));
+
+    // The steps are created on first use, so tell them what has happened before.
+    if (this.#contextController !== null)
+      this.steps.cancelWatch.watch(this.#contextController.signal, { isNew: false });
+    if (this.#parsedInput !== null) this.steps.storeInput(this.#parsedInput);
+    const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
+    if (reason !== null) this.steps.stop(reason);
+    return this.steps;
+  }
+
+  #createMask(): SecretMask {
+    return new SecretMask(this.resources.secrets, this.resources.serviceMask);
+  }
+
+  #createStepsHost(): StepsHost {
+    const port = this.#openHistory();
+    const { timeout } = this.assignment;
+    return {
+      assignment: this.assignment,
+      port,
+      mask: this.#createMask(),
+      clock: this.#clock,
+      errorClasses: this.#handler.errors,
+      decode: this.decode,
+      runBody: (body) => runAs(this, body),
+      getSignal: (isCancellable) => this.getSignal(isCancellable),
+      hasNoticedStop: () => this.#noticedStop,
+      onCancel: (error) => {
+        const controller = this.#getController(true);
+        runAs(this, () => this.getSteps().cancelWatch.abort(controller, error));
+      },
+      hasMiddleware: () => this.#run.hasMiddleware,
+      isWorkerClosing: () => this.#isWorkerClosing,
+      onIdleChanged: (isIdle) => this.onIdleChanged?.(isIdle),
+      getTimeoutAt: () => this.#timeoutAt,
+      pauseTimeout: (length) => {
+        this.#timeoutAt = Number.POSITIVE_INFINITY;
+        if (timeout > 0) port.pauseTimeout(length).catch(() => {});
+      },
+      restartTimeout: () => this.#restartTimeout(),
+      resume: (write) => this.hooks.resume?.(this.taskId, this.epoch, write),
+      onEnd: (end) => this.#onRunEnd(end),
+    };
+  }
+
+  /**
+   * Whether the handler's return value counts. A handler that has noticed its abort signal may have
+   * returned before it finished its work.
+   */
+  get #isReturnValueTrusted(): boolean {
+    return this.#stopReason === null || (mayRunToEnd(this.#stopReason) && !this.#noticedStop);
+  }
+
+  getSignal(isCancellable = true): AbortSignal {
+    return this.#getController(isCancellable).signal;
+  }
+
+  #getController(isCancellable: boolean): AbortController {
+    const existing = isCancellable ? this.#contextController : this.#nonCancellableController;
+    if (existing !== null) return existing;
+
+    const controller = new AbortController();
+    if (isCancellable) {
+      this.#contextController = controller;
+      this.steps?.cancelWatch.watch(controller.signal, { isNew: true });
+    } else {
+      this.#nonCancellableController = controller;
+    }
+
+    if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
+    return controller;
+  }
+
+  /** Logs and progress are dropped after the attempt's end, and while a replay repeats them. */
+  admitOutput(): boolean {
+    if (this.#hasOutcome) return false;
+    return this.steps === null || this.steps.admitOutput();
+  }
+
+  progress(value: unknown = null, message: string | null = null): void {
+    if (!this.admitOutput()) return;
+    // The handler must not replace a message that tells the leader about the item's batch.
+    if (this.#deferredGraceMs !== null || this.#itemCall?.hasAnnouncedDelay) return;
+    reportProgress(this.hooks, value, message, this.resources.secrets);
+  }
+
+  /**
+   * Aborts the handler's signal, and ends the attempt after `graceMs`. A preempted handler may run
+   * for longer than that and still succeed, unless it is also stopped for another reason.
+   */
+  stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
+    this.#isWorkerClosing ||= isWorkerClosing;
+    this.steps?.stop(reason);
+    if (this.#hasOutcome) return;
+
+    if (this.#stopReason === null) {
+      this.#stopReason = reason;
+      this.#itemCall?.withdrawDelay();
+      this.#abort(this.#stoppedError(reason));
+    } else if (reason === 'preempted') {
+      // A preemption must not soften an earlier stop.
+      return;
+    }
+    this.#isOnlyPreempted = reason === 'preempted';
+
+    // Only a preempted attempt can be unfinished after its stop timeout.
+    if (this.#grace?.hasEnded) this.#end(this.#stoppedOutcome());
+    else if (this.#awaitsBatch && canWaitForBatch(reason)) this.#deferGrace(graceMs);
+    else this.#endWithin(graceMs);
+  }
+
+  /** The leader watches the stop timeout too, so the progress tells the leader why the item waits. */
+  #deferGrace(graceMs: number): void {
+    this.#deferredGraceMs ??= graceMs;
+    this.hooks.progress(null, STOPPED_IN_BATCH);
+  }
+
+  #endWithin(graceMs: number): void {
+    this.#grace ??= new GracePeriod(this.#clock);
+    this.#grace.endWithin(graceMs, () => this.#onGraceEnded(graceMs));
+  }
+
+  #onGraceEnded(graceMs: number): void {
+    // From now on, the batch no longer explains why the attempt is still running.
+    if (this.#deferredGraceMs !== null) this.hooks.progress(null, null);
+
+    if (!this.#awaitsBatch)
+      this.#logger.log(
+        'warn',
+        'a handler ignores its signal: it is still running after its stop timeout',
+        { taskId: this.taskId, epoch: this.epoch, reason: this.#stopReason, graceMs },
+      );
+
+    // A preempted handler occupies its slot until it returns, whatever the worker does. Dropping
+    // its result would free nothing, so only report the attempt as stuck.
+    if (this.#isOnlyPreempted && !this.#noticedStop)
+      this.hooks.onStuck?.(withOutput(this.#stoppedOutcome(), this.hooks.output));
+    else this.#end(this.#stoppedOutcome());
+  }
+
+  /** The longest time for which this handler could ever block the main loop. */
+  get #blockLimitMs(): number {
+    if (this.#maxBlockMs === null) return 0;
+    const { timeout, stopTimeout } = this.assignment;
+    return timeout === 0 ? this.#maxBlockMs : timeout + stopTimeout;
+  }
+
+  remainingBlockMs(blockedMs: number): number {
+    const { timeout, stopTimeout } = this.assignment;
+    if (timeout === 0) return (this.#maxBlockMs ?? Number.POSITIVE_INFINITY) - blockedMs;
+    // Code outside the steps can block the event loop even while the timeout is paused.
+    const isPaused = this.#timeoutAt === Number.POSITIVE_INFINITY;
+    const untilTimeoutMs = isPaused ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs();
+    return stopTimeout + untilTimeoutMs;
+  }
+
+  get hasRejectedSteps(): boolean {
+    return this.steps?.hasRejected ?? false;
+  }
+
+  /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
+  onUncaughtError(error: unknown): void {
+    if (isSuspension(error)) return;
+
+    if (this.#hasOutcome) {
+      const { taskId, epoch } = this;
+      const masked = this.#createMask().error(describeThrown(error));
+      this.#logger.log(
+        'error',
+        'a handler threw after its attempt had ended: the result of the attempt does not change',
+        { taskId, epoch, error: formatErrorChain(masked) },
+      );
+      return;
+    }
+
+    if (this.steps === null) {
+      this.#onRunEnd({ type: 'threw', error });
+    } else {
+      const hasFailed = this.steps.onUncaughtError(error);
+      if (!hasFailed) return;
+    }
+    this.#abort(new StoppedError('superseded', 'the attempt has failed'));
+  }
+
+  /** Abort listeners are handler code, so their errors are attributed to this attempt. */
+  #abort(reason: StoppedError): void {
+    const onNoticed = (): void => {
+      this.#noticedStop = true;
+    };
+    for (const controller of [this.#contextController, this.#nonCancellableController]) {
+      if (controller !== null && peekReason(controller.signal) === undefined)
+        runAs(this, () => abortAndWatch(controller, reason, onNoticed));
+    }
+    this.#batchController?.abort(reason);
+  }
+
+  leftover(): Promise<void> | null {
+    if (this.#isRunOver) return null;
+    return new Promise((resolve) => {
+      this.#resolveLeftover = resolve;
+    });
+  }
+
+  onHandlerEnd(end: HandlerEnd): void {
+    // With middleware, NEXT_SETTLED reports when the handler's own code has continued.
+    if (!this.#run.hasMiddleware) this.steps?.onContinued();
+
+    if (this.steps === null) this.#onRunEnd(end);
+    else this.steps.onHandlerEnd(end);
+  }
+
+  #onRunEnd(end: RunEnd): void {
+    if (this.#wasHandlerCalled && !this.#isRunOver) countHandler(this.#blockLimitMs, -1);
+    this.#isRunOver = true;
+    this.#resolveLeftover?.();
+    if (end.type === 'stopped') this.#stopReason ??= end.reason;
+    if (!this.#hasOutcome) {
+      this.#checkTimeout();
+      this.#end(this.#toOutcome(end));
+    }
+    if (end.type === 'returned' || end.type === 'threw') return;
+
+    // The handler's promise may never settle now, so notify its middleware and abort its signal.
+    const message = describeEnd(end);
+    if (end.type === 'suspended') this.#suspendRun(message);
+    else if (end.type === 'aborted') this.#run.endMiddleware(end.error);
+    else this.#run.endMiddleware(this.#stoppedError(end.reason));
+    this.#abort(new StoppedError('superseded', message));
+  }
+
+  #suspendRun(message: string): void {
+    const isKept = this.#keptRuns?.keep(this.#run) ?? false;
+    if (!this.#run.hasMiddleware) return;
+
+    const error = new SuspendedError(message);
+    if (isKept) this.#run.suspendMiddleware(error);
+    else this.#run.endMiddleware(error);
+  }
+
+  #toOutcome(end: RunEnd): ExecutionOutcome {
+    if (end.type === 'returned')
+      return this.#isReturnValueTrusted
+        ? valueToOutcome(end.value, this.assignment, this.resources.secrets)
+        : this.#stoppedOutcome();
+    if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
+    if (end.type === 'suspended') return { ...createOutcome('released', {}), suspend: end.request };
+
+    const outcome = errorToOutcome(end.error, end.type === 'threw' && end.isFinal);
+    if (!isChild(this.assignment)) return outcome;
+    return withDetails(outcome, end.error, this.#createMask());
+  }
+
+  #restartTimeout(): void {
+    if (this.timeoutMs === 0) return;
+    this.#timeoutAt = this.#clock.nowMs() + this.timeoutMs;
+    this.#openHistory()
+      .restartTimeout()
+      .catch(() => {});
+  }
+
+  /** Checks the timeout directly, because its timer cannot fire while a handler blocks the loop. */
+  #checkTimeout(): void {
+    const { timeout } = this.assignment;
+    // PERF: most tasks have no timeout.
+    if (timeout > 0 && this.#clock.nowMs() >= this.#timeoutAt) this.#stopReason ??= 'timeout';
+  }
+
+  #end(outcome: ExecutionOutcome): void {
+    // A preempted item succeeds or runs again, so its progress must no longer say that it stopped.
+    if (this.#isOnlyPreempted && this.#deferredGraceMs !== null) this.hooks.progress(null, null);
+
+    this.#hasOutcome = true;
+    this.#grace?.cancel();
+    this.#itemCall?.withdrawDelay();
+    const reported = this.#itemCall?.toReported(outcome, this.#stopReason) ?? outcome;
+    this.#done.resolve(withOutput(reported, this.hooks.output));
+  }
+
+  #stoppedOutcome(): ExecutionOutcome {
+    const outcome = stoppedOutcome(this.#stopReason as StopReason, this.assignment.timeout);
+    return this.#wasHandlerCalled ? outcome : asUnstarted(outcome);
+  }
+
+  #stoppedError(reason: StopReason): StoppedError {
+    return new StoppedError(reason, formatStopReason(reason, this.assignment.timeout));
+  }
+}
+
+/**
+ * The call of a batch has to go on for the other items, so a stopped item is not stuck. After any
+ * other kind of stop, the worker or the cluster cannot wait for that call.
+ */
+const canWaitForBatch = (reason: StopReason): boolean =>
+  reason === 'cancelled' || reason === 'timeout' || reason === 'deadline' || reason === 'preempted';

@@ -52,6 +52,7 @@ const ENTRIES: Record<string, string> = {
 const PROGRAMS = {
   command: 'src/cli/main.js',
   'manager-thread': 'src/agent/manager-thread.js',
+  'cache-chunks': 'src/testing/cache-chunks.js',
   // A separate file, because V8 needs longer for this module's patterns than for a whole command.
   'wide-text': 'src/cli/lib/text/wide-text.js',
 };
@@ -156,6 +157,9 @@ function neverCalled() {
   require('node:fs').readdirSync(__dirname + '/../src/dashboard');
 }`;
 
+/** This cannot be an import, because the bundler would load all chunks before it runs. */
+const START_CACHING = "const stopCaching = require('./cache-chunks.cjs').cacheChunksOf(module);";
+
 /** The inputs of all bundles, beginning with the dashboard's. `bundle` adds to this list. */
 const bundledFiles = Object.keys(JSON.parse(read('dist/.dashboard-meta.json')).inputs);
 
@@ -219,6 +223,8 @@ async function bundleLibrary(): Promise<OutputChunk[]> {
       dir: 'dist/lib',
       entryFileNames: '[name].cjs',
       chunkFileNames: ({ name, moduleIds }) => nameChunk(name, moduleIds, version),
+      intro: ({ fileName }) => (fileName === 'testing.cjs' ? START_CACHING : ''),
+      outro: ({ fileName }) => (fileName === 'testing.cjs' ? 'stopCaching();' : ''),
       postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
       paths: { 'prom-client': './prom-client.cjs' },
     },

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import math
 import os
-from collections.abc import AsyncGenerator, Generator, Iterator
+import re
+from collections.abc import AsyncGenerator, Generator, Iterable, Iterator
 from typing import Any
 
 BYTES = (bytes, bytearray, memoryview)
@@ -32,6 +33,22 @@ def encode_json(fields: dict[str, Any]) -> bytes:
 
     # UTF-8 cannot hold half of a surrogate pair. It becomes an escape like \ud83d, which JSON allows.
     return text.encode("utf-8", "backslashreplace")
+
+
+def check_distinct_keys(text: bytes) -> None:
+    """Raises ValueError if two keys of a dict, such as 1 and "1", have become the same string."""
+    # PERF: most texts have no key that can have been a number, a boolean or None.
+    if _END_OF_CONVERTED_KEY.search(text):
+        json.loads(text, object_pairs_hook=_to_dict, parse_int=str)
+
+
+def _to_dict(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
+    fields: dict[Any, Any] = {}
+    for key, value in pairs:
+        if key in fields:
+            raise ValueError(f"two keys of a dict both become {key!r}: use only strings as keys")
+        fields[key] = value
+    return fields
 
 
 def _find_non_finite(value: Any, path: str) -> Iterator[tuple[str, str]]:
@@ -74,7 +91,7 @@ def _to_json(value: Any) -> Any:
 def _convert_keys(value: Any) -> Any:
     """Returns a copy in which `_to_json` has converted both values and keys, such as NumPy integers."""
     if isinstance(value, dict):
-        return {_convert_key(key): _convert_keys(item) for key, item in value.items()}
+        return _to_dict((_convert_key(key), _convert_keys(item)) for key, item in value.items())
     if isinstance(value, (list, tuple)):
         return [_convert_keys(item) for item in value]
     return value if isinstance(value, _SCALARS) else _convert_keys(_to_json(value))
@@ -86,4 +103,5 @@ def _convert_key(key: Any) -> Any:
 
 
 _SCALARS = (str, int, float, type(None))
+_END_OF_CONVERTED_KEY = re.compile(rb'":(?:(?<=\d":)|(?<=true":)|(?<=false":)|(?<=null":))')
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_to_json)

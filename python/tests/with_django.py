@@ -152,6 +152,9 @@ class BackendTests(unittest.TestCase):
         with transaction.atomic():
             self.assertRaises(TypeError, work.enqueue, object())
             self.assertRaisesRegex(QuorateError, "NaN", work.enqueue, float("nan"))
+            self.assertRaisesRegex(
+                QuorateError, r"args\[0\] has a key of the type int", work.enqueue, {1: "a"}
+            )
 
     def test_some_tasks_are_submitted_at_once(self):
         with transaction.atomic():

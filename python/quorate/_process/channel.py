@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._errors import NonRetryableError
-from .._json import BYTES, encode_json
+from .._json import BYTES, check_distinct_keys, encode_json
 
 # The file descriptors of the pipes.
 FROM_WORKER, TO_WORKER = 3, 4
@@ -98,6 +98,7 @@ def encode_line(message: Message, subject: str) -> bytes:
     """Encodes a message, or raises a NonRetryableError about `subject`, such as "the checkpoint"."""
     try:
         line = encode_json(message)
+        check_distinct_keys(line)
     except Exception as error:
         raise NonRetryableError(f"{subject} cannot be written as JSON: {error}") from None
 

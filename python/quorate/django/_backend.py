@@ -1,7 +1,7 @@
 from __future__ import annotations
 
+import copy
 import functools
-import json
 import re
 import uuid
 from typing import Any
@@ -14,8 +14,8 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
-from .._json import encode_json
 from ..client import QuorateClient, QuorateError
+from ..client._managers import encode_body
 from ..client._options import expand_task
 from ._commits import Submit, defer_to_commit
 from ._discovery import find_task
@@ -177,13 +177,10 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
         request.setdefault("id", str(uuid.uuid4()))
         result = copy_with(result, id=request["id"])
 
-        try:
-            # A copy, so that a later change to the result's arguments does not reach the task.
-            body = json.loads(encode_json(request))
-        except (TypeError, ValueError) as error:
-            raise QuorateError(
-                f"the request cannot be written as JSON: {error}", code="invalidRequest"
-            ) from None
+        # This refuses what would not arrive as it was sent, such as the key 1, which Django lets pass.
+        encode_body(request)
+        # A copy, so that a later change to the result's arguments does not reach the task.
+        body = copy.deepcopy(request)
 
         client = self.client
 

@@ -148,6 +148,11 @@ export async function followWorkflow(
   const changes = isQuiet ? null : new MemberChanges(view, bar);
 
   try {
+    // A large workflow that ends at once is listed only at its end. With `readEarlier`, the first
+    // list must come now, because it tells the earlier output from the new output.
+    if (view.size > MAX_FOLLOWED_TASKS && output !== undefined && logs?.readEarlier === undefined)
+      view = await client.workflows.get(id, { wait: POLL_MS });
+
     for (;;) {
       let wait = POLL_MS;
       if (output === undefined) {

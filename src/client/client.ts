@@ -56,7 +56,7 @@ import {
   toRetryChoices,
 } from './tasks/named-retries.js';
 import { estimateBytes, withPayload } from './tasks/payloads.js';
-import { rerun } from './tasks/rerun.js';
+import { rerun, TASK_ID_LENGTH } from './tasks/rerun.js';
 import { getSuccessor } from './tasks/shared-task.js';
 import { SubmitBatcher } from './tasks/submit-batcher.js';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.js';
@@ -503,7 +503,12 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
    */
   async rerun(id: string, options: { readonly id?: string } = {}): Promise<SubmitResult> {
     checkOptions('rerun', options, { id: true });
-    return rerun(this.caller, id, options.id);
+    return rerun(this.caller, id, options.id ?? this.createTaskId());
+  }
+
+  /** @internal QuorateClient makes UUIDs instead. Every command loads this class, so it must be small. */
+  protected createTaskId(): string {
+    return randomString(this.caller.context.random, TASK_ID_LENGTH);
   }
 
   /**

@@ -272,9 +272,9 @@ export class QuorateClient<
 
     const request = {
       ...rest,
-      id: rest.id ?? this.#newId(),
+      id: rest.id ?? this.createTaskId(),
       // With this id, the managers know whether another caller shares the task (shared-task.ts).
-      ...(signal && { callerId: this.#newId() }),
+      ...(signal && { callerId: this.createTaskId() }),
     };
     // Cancelling, progress and middleware all need to know at once that the task is committed.
     // Without them, the manager may hold its response until the task has a result.
@@ -305,7 +305,10 @@ export class QuorateClient<
    * Starts building a workflow, which is a graph of tasks. Nothing is sent until you call the
    * workflow's `submit()`. The id defaults to a UUID v7.
    */
-  workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Work> {
+  workflow(
+    id: string = this.createTaskId(),
+    options: WorkflowOptions = {},
+  ): Workflow<HandlerMap, Work> {
     checkOptions('workflow', options, {
       dependsOn: true,
       labels: true,
@@ -327,7 +330,7 @@ export class QuorateClient<
     workflow: AnyWorkflow,
     sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
-    const { id = this.#newId() } = workflow;
+    const { id = this.createTaskId() } = workflow;
     const { promise: submitted, resolve: resolveSubmitted } = defer<SubmittedWorkflow>();
     const draft: WorkflowDraft = { id, tasks: [], middlewareCalls: [], submitted };
 
@@ -432,11 +435,11 @@ export class QuorateClient<
   /** Adds an id if there is none. The client rejects a value that is not an object. */
   #withId<Given extends AnyWork>(task: RequestOf<Given>): TaskWithId<Given> {
     const lacksId = isFields(task) && task.id === undefined;
-    return (lacksId ? { ...task, id: this.#newId() } : task) as TaskWithId<Given>;
+    return (lacksId ? { ...task, id: this.createTaskId() } : task) as TaskWithId<Given>;
   }
 
-  /** Returns a UUID v7. Each is larger than the previous one of this client. */
-  #newId(): string {
+  /** @internal Returns a UUID v7. Each is larger than the previous one of this client. */
+  protected override createTaskId(): string {
     const { clock, random } = this.caller.context;
     const wallMs = Math.floor(clock.wallMs());
     if (wallMs > this.#lastIdAt) {

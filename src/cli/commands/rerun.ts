@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { v7 as uuidv7 } from 'uuid';
 import { printResult, printStderr } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { parseId } from '../lib/flags/parse.js';
@@ -15,7 +16,7 @@ export const command = (): Command =>
     )
     .action(async (task: string, flags: ClusterFlags & { readonly id?: string }) => {
       const taskId = parseId(task, 'task');
-      const options = flags.id === undefined ? {} : { id: parseId(flags.id, 'task') };
+      const options = { id: flags.id === undefined ? uuidv7() : parseId(flags.id, 'task') };
 
       const copy = await withClient(flags, (client) => client.rerun(taskId, options));
       if (copy.existing) printStderr(`task ${copy.id} was submitted before, and is not run again`);

@@ -1,20 +1,12 @@
-import { v7 } from 'uuid';
 import type { SubmitResult } from '../../protocol/schemas/tasks.js';
-import { uuidBytes } from '../../shared/random.js';
 import { type Caller, isRejectedRepeat } from '../caller.js';
 import { withTaskId } from '../errors.js';
 import { unwrapSubmit } from './refused-repeat.js';
 
-/** The client chooses the id of the copy, so that its own retries create only one task. */
-export async function rerun(
-  caller: Caller,
-  id: string,
-  givenCopyId?: string,
-): Promise<SubmitResult> {
-  const { clock, random } = caller.context;
-  const copyId =
-    givenCopyId ?? v7({ msecs: Math.floor(clock.wallMs()), random: uuidBytes(random) });
+export const TASK_ID_LENGTH = 24;
 
+/** The client chooses the id of the copy, so that its own retries create only one task. */
+export async function rerun(caller: Caller, id: string, copyId: string): Promise<SubmitResult> {
   try {
     return await send(caller, id, copyId);
   } catch (error) {

@@ -91,7 +91,8 @@ for (const [verb, ...more] of CLIENT_COMMANDS)
 
     t.ok(loaded.files.includes('src/client/transport/http-call.js'), 'it tried to send a request');
     // The token's file is read with @exodus/bytes, of which the bundle has one small function.
-    t.strictSame(loaded.packages, ['@exodus/bytes', 'commander', 'uuid']);
+    const makesIds = verb === 'submit' || verb === 'run';
+    t.strictSame(loaded.packages, ['@exodus/bytes', 'commander', ...(makesIds ? ['uuid'] : [])]);
     t.strictSame(
       loaded.files.filter((file) => SERVER_MODULES.test(file)),
       [],
@@ -104,7 +105,7 @@ t.test(
     for (const verb of ['manager', 'worker', 'dev'])
       t.strictSame(
         (await loadedBy(t, [verb, '--help'])).packages,
-        ['@exodus/bytes', 'commander', ...(verb === 'dev' ? [] : ['fastest-levenshtein']), 'uuid'],
+        ['@exodus/bytes', 'commander', ...(verb === 'dev' ? [] : ['fastest-levenshtein'])],
         verb,
       );
   },

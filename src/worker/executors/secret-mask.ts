@@ -6,6 +6,7 @@ import { stringifyJson } from '../../model/util/json-numbers.js';
 import { expand } from '../../shared/payload.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import { codedFailure, type ExecutionOutcome } from './executor.js';
+import { UnwrappedText, unwrap, WRAP_CONTEXT_CHARS } from './wrapped-lines.js';
 
 /** Replaces a secret. */
 const MASK = '***';
@@ -48,7 +49,7 @@ export class SecretMask {
       // Masking too much does little harm, so more is masked than is forbidden.
       for (const text of [...parts, ...lines, ...listUrlForms(value.trim())]) {
         if (text.length >= MIN_SECRET_LENGTH)
-          maskedTexts.add(toLatin1(text)).add(toLatin1(escapeJson(text)));
+          maskedTexts.add(unwrap(toLatin1(text))).add(toLatin1(escapeJson(text)));
       }
 
       const encodable = [value.trim(), ...(findJsonParts(value) ?? []), ...findUrlPasswords(value)];
@@ -135,7 +136,7 @@ export class SecretMask {
 
   #hasUniqueText(text: string): boolean {
     if (this.isEmpty) return false;
-    const latin1 = toLatin1(text);
+    const latin1 = unwrap(toLatin1(text));
     return this.maskedTexts.some(
       (secret) => secret.length >= MIN_UNIQUE_LENGTH && latin1.includes(secret),
     );
@@ -205,14 +206,11 @@ const listUrlForms = (secret: string): string[] =>
 function listBase64Forms(secret: string): string[] {
   if (secret.length < MIN_UNIQUE_LENGTH) return [];
 
-  const forms = [0, 1, 2].map((bytesBefore) => {
+  return [0, 1, 2].flatMap((bytesBefore) => {
     const bytes = Buffer.concat([Buffer.alloc(bytesBefore), Buffer.from(secret)]);
     const [from, to] = [Math.ceil((bytesBefore * 4) / 3), Math.floor((bytes.length * 4) / 3)];
     return [bytes.toString('base64').slice(from, to), bytes.toString('base64url').slice(from, to)];
   });
-  // The command `base64` breaks its output into lines.
-  const wrapped = forms[0]?.[0]?.replace(/.{76}(?!$)/g, '$&\n') ?? [];
-  return forms.flat().concat(wrapped);
 }
 
 const findUrlPasswords = (secret: string): string[] =>
@@ -241,6 +239,8 @@ export class MaskedStream {
   /** As latin1, one character per byte, longest first. */
   readonly #maskedTexts: readonly string[];
   #held = '';
+  /** The end of the text that precedes `#held`. */
+  #before = '';
 
   constructor(values: readonly string[]) {
     this.#maskedTexts = values;
@@ -258,20 +258,29 @@ export class MaskedStream {
   }
 
   #redact(text: string, extent: 'partial' | 'final'): Uint8Array {
+    if (this.#maskedTexts.length === 0) return Buffer.from(text, 'latin1');
+
     const hasMore = extent === 'partial';
+    const unwrapped = new UnwrappedText(text, this.#before);
+    const searched = unwrapped.text;
     let redacted = '';
+    let copiedTo = 0;
     let offset = 0;
     for (;;) {
-      const match = this.#findMatch(text, offset);
-      const partialStart = hasMore ? this.#findPartialMatch(text, offset) : text.length;
+      const match = this.#findMatch(searched, offset);
+      const partialStart = hasMore ? this.#findPartialMatch(searched, offset) : searched.length;
       // Hold back a partial secret that starts at or before the match: it may turn out to be
       // longer.
       if (match === null || partialStart <= match.offset) {
-        this.#held = text.slice(partialStart);
-        return Buffer.from(redacted + text.slice(offset, partialStart), 'latin1');
+        const heldFrom = unwrapped.toOriginal(partialStart);
+        this.#held = text.slice(heldFrom);
+        this.#before = (this.#before + text.slice(0, heldFrom)).slice(-WRAP_CONTEXT_CHARS);
+        return Buffer.from(redacted + text.slice(copiedTo, heldFrom), 'latin1');
       }
-      redacted += text.slice(offset, match.offset) + MASK;
+
+      redacted += text.slice(copiedTo, unwrapped.toOriginal(match.offset)) + MASK;
       offset = match.offset + match.length;
+      copiedTo = unwrapped.toOriginal(offset - 1) + 1;
       this.hasMasked = true;
     }
   }

@@ -241,3 +241,56 @@ t.test('a secret in base64 is masked, whatever precedes and follows it', async (
   t.equal(maskOf('eleven-char').text(btoa('eleven-char')), btoa('eleven-char'), 'too short');
   t.equal(maskOf(LONG).findLeak(JSON.stringify(btoa(LONG))), null, 'a result stays as it is');
 });
+
+t.test(
+  'base64 is masked wherever its lines break, and however it is cut into chunks',
+  async (t) => {
+    const mask = maskOf(LONG);
+    const failures: unknown[] = [];
+    for (const [width, lineEnd] of [
+      [76, '\n'],
+      [64, '\n'],
+      [76, '\r\n'],
+    ] as const)
+      for (let before = 0; before < 120; before++)
+        for (const chunkSize of [1, 7, 1000]) {
+          const wrap = (text: string) =>
+            text.replace(new RegExp(`.{${width}}`, 'g'), `$&${lineEnd}`);
+          const encoded = btoa(`${'x'.repeat(before)}${LONG}${'y'.repeat(70)}`);
+          const bytes = Buffer.from(wrap(encoded));
+
+          const stream = mask.stream();
+          const chunks: Uint8Array[] = [];
+          for (let from = 0; from < bytes.length; from += chunkSize)
+            chunks.push(stream.write(bytes.subarray(from, from + chunkSize)));
+          const parts = Buffer.concat([...chunks, stream.end()])
+            .toString()
+            .split('***');
+
+          const [head = '', tail = ''] = parts;
+          const keepsRest = wrap(encoded).startsWith(head) && wrap(encoded).endsWith(tail);
+          const isExact = parts.join('***').replace(/\s/g, '') === mask.text(encoded);
+          if (parts.length !== 2 || !keepsRest || !isExact)
+            failures.push([width, before, chunkSize]);
+        }
+    t.same(failures, []);
+  },
+);
+
+t.test('an ordinary line is not held back for the next line', async (t) => {
+  const line = 'a line that ends like the beginning of the secret: hunter2\n';
+  t.equal(Buffer.from(maskOf(LONG).stream().write(Buffer.from(line))).toString(), line);
+});
+
+t.test('a key with long lines is masked as a whole, and line by line', async (t) => {
+  const lines = ['A'.repeat(64), 'B'.repeat(64), 'CCCC=='];
+  const key = `-----BEGIN KEY-----\n${lines.join('\n')}\n-----END KEY-----`;
+  t.equal(maskOf(key).text(`${key}\n`), '***\n');
+  t.equal(maskOf(key).text(`${lines[0]}\nnext`), '***\nnext');
+  t.equal(
+    maskOf(LONG)
+      .field(btoa('x'.repeat(51) + LONG).replace(/.{76}/, '$&\n'))
+      .slice(-3),
+    '***',
+  );
+});

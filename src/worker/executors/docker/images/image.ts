@@ -82,9 +82,14 @@ export function findHealthCheck({ Config }: ImageDetails): StartedContainer['hea
 /** The absolute paths of the image's VOLUME lines, sorted. */
 export const listImageVolumes = ({ Config }: ImageDetails): string[] =>
   Object.keys(Config?.Volumes ?? {})
-    .map((path) => posix.resolve('/', path).slice(0, MAX_IMAGE_VOLUME_CHARS))
-    .sort()
-    .slice(0, MAX_IMAGE_VOLUMES);
+    .map((path) => posix.resolve('/', path))
+    .sort();
+
+/** As much of `listImageVolumes` as fits into the status of an instance. */
+export const listReportedVolumes = (image: ImageDetails): string[] =>
+  listImageVolumes(image)
+    .slice(0, MAX_IMAGE_VOLUMES)
+    .map((path) => path.slice(0, MAX_IMAGE_VOLUME_CHARS));
 
 /** The TCP ports of the image's EXPOSE lines. */
 export const listExposedPorts = ({ Config }: ImageDetails): number[] =>

@@ -10,14 +10,17 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 import json
+import os
 import re
 import selectors
 import ssl
+import sys
 import time
 import weakref
 from collections import deque
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPSConnection
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -26,6 +29,8 @@ from ._sockets import Dialer
 
 _CLUSTER_NAME = "manager.quorate.internal"
 _MAX_CA_BYTES = 256 << 10
+# A row reads `SLOT: ADDRESS:PORT REMOTE STATE QUEUES TIMER RETRANSMITS USER ...`. See proc_net(5).
+_LISTENING_SOCKET = r"(?m)^ *\d+: \w+:(\w+) \S+ 0A \S+ \S+ \S+ +(\d+)"
 _MAX_IDLE_CONNECTIONS = 16
 # Firewalls silently drop idle connections. A call on such a connection would wait for its timeout.
 _MAX_IDLE_SECONDS = 30
@@ -128,13 +133,16 @@ class Connections:
         """Raises unless a token for TLS may be sent to this address without TLS.
 
         The first token of a cluster always names a CA, because `quorate init` cannot know whether the
-        managers will use TLS. So a manager on this machine is first asked, without the token.
+        managers will use TLS. So a manager on this machine is first asked, without the token. Any
+        local user could give that answer on a free port, so the port must belong to this user or to root.
         """
-        if self.pins_ca and _is_loopback(url) and _is_manager_without_tls(self._dialer, url, seconds):
+        may_lack_tls = self.pins_ca and _is_loopback(url)
+        if may_lack_tls and _is_manager_without_tls(self._dialer, url, seconds) and _is_own_port(url):
             return
         raise QuorateError(
             "the token is for a cluster with TLS, so it was not sent in plain text: write https://. If the "
-            "managers run with --insecure, remove the last _ of the token and what follows it",
+            "managers run with --insecure, or without TLS as another user, remove the last _ of the token "
+            "and what follows it",
             code="wrongScheme",
         )
 
@@ -144,6 +152,26 @@ def _is_loopback(url: str) -> bool:
     with suppress(ValueError):
         return ipaddress.ip_address(host).is_loopback
     return host == "localhost"
+
+
+def _is_own_port(url: str) -> bool:
+    """Whether only this user and root listen on the port. Only Linux tells, so other systems are trusted."""
+    if sys.platform != "linux":
+        return True
+
+    tables = ""
+    for name in ("tcp", "tcp6"):
+        # A kernel without IPv6 lacks the second table.
+        with suppress(OSError):
+            tables += Path("/proc/net", name).read_text("latin1")
+
+    port = urlsplit(url).port or 80
+    rows = re.findall(_LISTENING_SOCKET, tables)
+    owners = {int(user) for hex_port, user in rows if int(hex_port, 16) == port}
+    if not owners:
+        # The manager may just have stopped, so this error is not permanent.
+        raise ConnectionError("no process is known to have that port, so the token was not sent without TLS")
+    return owners <= {0, os.geteuid()}
 
 
 def _is_manager_without_tls(dialer: Dialer, url: str, seconds: float) -> bool:

@@ -1,5 +1,5 @@
 /** A token for TLS must not reach an `http://` address, whichever program has the token. */
-import { execFile } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -88,4 +88,31 @@ t.test('the token of init works for a local manager without TLS', async (t) => {
     t.equal(await submitFromPython(cluster.addressOf(1), token), 'ok');
     t.equal(await submitFromPython(cluster.addressOf(1), withSystemCa(token)), 'wrongScheme');
   });
+});
+
+/** Answers like a manager without TLS, as the user `nobody`. Any other path returns the tokens so far. */
+const OTHER_USERS_SERVER = `
+  process.setuid(65534);
+  const credentials = [];
+  const server = require('node:http').createServer(({ url, headers }, response) => {
+    if (headers.authorization) credentials.push(headers.authorization);
+    response.setHeader('content-type', 'application/json');
+    response.end(JSON.stringify(url === '/v1/ca' ? { certificates: [] } : credentials));
+  }).listen(0, '127.0.0.1', () => console.log(server.address().port));`;
+const NEEDS_ROOT = {
+  skip: !(process.platform === 'linux' && process.getuid?.() === 0) && 'needs root on Linux',
+};
+
+t.test("another user's port does not get the token", NEEDS_ROOT, async (t) => {
+  const server = spawn(process.execPath, ['-e', OTHER_USERS_SERVER]);
+  t.teardown(() => server.kill());
+  const address = `http://127.0.0.1:${Number(await once(server.stdout, 'data'))}`;
+
+  const client = new QuorateClient({ managers: [address], token: TOKEN });
+  t.teardown(() => client.close());
+  await t.rejects(client.submit('noop', null), { code: 'wrongScheme', message: /another user/ });
+  await t.test('from Python', NEEDS_PYTHON, async (t) => {
+    t.equal(await submitFromPython(address, TOKEN), 'wrongScheme');
+  });
+  t.same(await (await fetch(address)).json(), []);
 });

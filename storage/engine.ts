@@ -64,7 +64,7 @@ const PAGE_BYTES = 256 << 10;
 export async function openStorage(
   device: Device,
   options: EngineOptions,
-): Promise<Storage & Pick<Engine, 'untilSwept'>> {
+): Promise<Storage & Pick<Engine, 'untilSwept' | 'isUnderRepair'>> {
   const opened = await openDevice(device, options);
   const storage = new Engine(device, opened);
   await storage.begin();
@@ -418,6 +418,11 @@ class Engine implements Storage {
   /** Resolves when the compacted log entries and the replaced states have been deleted. */
   untilSwept(): Promise<void> {
     return this.#sweeper.untilIdle();
+  }
+
+  /** Whether acknowledged entries may be missing, until the other managers have restored them. */
+  get isUnderRepair(): boolean {
+    return this.#head.hardState.repair != null;
   }
 
   markSuspect(): void {

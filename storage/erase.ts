@@ -8,6 +8,7 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Compactor } from './compactor.js';
 import type { Deferral } from './device.js';
+import { type DataDirectory, dropQuarantine, TAILS } from './directory.js';
 import { writeFileDurably } from './files.js';
 import { findBlockDamage } from './leveldb/table.js';
 import { finish } from './read.js';
@@ -28,28 +29,36 @@ export interface Erasable {
   readLast(): Promise<Erasure | null>;
   /**
    * Removes from the files all that was deleted or overwritten before the call. Records nothing if
-   * the storage is closed meanwhile. Rejects with `storageDamaged`, or an error of the file system.
+   * the storage is closed meanwhile. Rejects with `storageDamaged`, with an error of the file system,
+   * or because the storage is under repair.
    */
   erase(erasure: Erasure): Promise<void>;
 }
 
+interface OpenStorage {
+  readonly isUnderRepair: boolean;
+  /** Resolves when compacted log entries and replaced states have been deleted. */
+  untilSwept(): Promise<void>;
+}
+
 export class LevelEraser implements Erasable {
+  readonly #directory: DataDirectory;
   readonly #path: string;
   readonly #compactor: Compactor;
   readonly #deferral: Deferral;
-  readonly #untilSwept: () => Promise<void>;
+  readonly #storage: OpenStorage;
 
-  /** `untilSwept` resolves when compacted log entries and replaced states have been deleted. */
   constructor(
-    path: string,
+    directory: DataDirectory,
     compactor: Compactor,
     deferral: Deferral,
-    untilSwept: () => Promise<void>,
+    storage: OpenStorage,
   ) {
-    this.#path = path;
+    this.#directory = directory;
+    this.#path = directory.databasePath;
     this.#compactor = compactor;
     this.#deferral = deferral;
-    this.#untilSwept = untilSwept;
+    this.#storage = storage;
   }
 
   async readLast(): Promise<Erasure | null> {
@@ -60,11 +69,16 @@ export class LevelEraser implements Erasable {
   }
 
   async erase({ revision, at }: Erasure): Promise<void> {
-    await this.#untilSwept();
+    // Until then, the damaged files may have the only copy of an acknowledged entry.
+    if (this.#storage.isUnderRepair) throw new Error('the repair of this disk is not finished');
+
+    await this.#storage.untilSwept();
     // This also deletes the hard links, which would keep the old tables on the disk.
     await finish(this.#deferral.verifyFiles());
     await this.#verifyTables();
 
+    await dropQuarantine(this.#directory);
+    await fsp.rm(join(this.#directory.path, TAILS), { recursive: true, force: true });
     if (await this.#compactor.rewriteAll())
       await writeFileDurably(join(this.#path, ERASED), `${revision} ${Math.floor(at)}\n`);
   }

@@ -87,13 +87,10 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
   try {
     const storage = await openStorage(device, options);
     // A damaged database that was moved aside is kept until its data has been restored.
-    const isUnderRepair = storage.recovered.hardState.repair != null;
-    if (!isUnderRepair) await dropQuarantine(directory);
+    if (!storage.isUnderRepair) await dropQuarantine(directory);
 
     const { compactor, deferral, droppedTail } = device;
-    const eraser = new LevelEraser(directory.databasePath, compactor, deferral, () =>
-      storage.untilSwept(),
-    );
+    const eraser = new LevelEraser(directory, compactor, deferral, storage);
     return Object.assign(storage, { compactor, eraser, droppedTail });
   } catch (error) {
     await device.close().catch(() => undefined);

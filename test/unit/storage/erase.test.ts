@@ -1,7 +1,15 @@
 /** An erasure on a real LevelDB. The values are random, so that compression leaves them readable. */
 
 import { randomBytes } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
@@ -118,4 +126,25 @@ t.test('an erasure that a stop has interrupted is not recorded', async (t) => {
   await storage.close();
   await erased;
   t.equal(await storage.eraser.readLast(), null);
+});
+
+t.test('the damaged database and the torn tails go, but not before the repair ends', async (t) => {
+  const { directory, open, storage: first } = await create(t, 3);
+  await first.close();
+  renameSync(join(directory, 'db'), join(directory, 'db.damaged'));
+  mkdirSync(join(directory, 'db.tails'));
+  writeFileSync(join(directory, 'db.tails', '000003.log-from-0'), 'an input');
+  const listCopies = () =>
+    readdirSync(directory)
+      .filter((name) => name.startsWith('db.'))
+      .sort();
+
+  const storage = await open();
+  await t.rejects(storage.eraser.erase(ERASURE), { message: /repair/ });
+  t.same([listCopies(), await storage.eraser.readLast()], [['db.damaged', 'db.tails'], null]);
+
+  await storage.write(batch({ hardState: hard(2, 0, 0) }));
+  await storage.eraser.erase(ERASURE);
+  t.same([listCopies(), await storage.eraser.readLast()], [[], ERASURE]);
+  await storage.close();
 });

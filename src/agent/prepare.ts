@@ -4,6 +4,7 @@
 import { readIdentity } from '../../storage/read-identity.js';
 import { readIntent, writeIntent } from '../manager/bootstrap/enter-cluster.js';
 import { createInitialCa } from '../manager/bootstrap/keyring.js';
+import { requireLocalDisk } from '../manager/bootstrap/local-disk.js';
 import { createInitIntent } from '../manager/bootstrap/prepare.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { parseToken } from '../protocol/token.js';
@@ -37,6 +38,7 @@ export async function prepareEmptyDirectory(
     );
 
   requireDurable(directory);
+  requireLocalDisk(directory);
 
   const intent = createInitIntent(systemRandom);
   // The CA is needed only once the agent gets peers, but it cannot be added later.

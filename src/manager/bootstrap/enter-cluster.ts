@@ -34,6 +34,7 @@ import { findFoundingProblem } from './decide.js';
 import { createJoinIntent } from './join-intent.js';
 import { requireKeyring } from './keyring.js';
 import { ClusterExistsError, findExistingMember } from './live-cluster.js';
+import { requireLocalDisk } from './local-disk.js';
 
 const RETRY_MS = 1000;
 
@@ -145,6 +146,8 @@ async function enterWithBlankDisk(
     throw openFailed(settings.directory, error);
   });
   ignoreInGit(settings.directory);
+  const mayCreateCluster = intent?.joinTarget == null && token === undefined;
+  if (mayCreateCluster) requireLocalDisk(settings.directory);
 
   if (intent?.newClusterId != null && settings.tls === true)
     await requireNoExistingCluster(settings, intent, options.expected);

@@ -24,6 +24,7 @@ import { ConfigError } from '../shared/config.js';
 import { type BootstrapIntent, CLUSTER_ID_LENGTH, createEmptyIntent } from './bootstrapper.js';
 import { requireOwner, requireOwnerOfEmpty } from './directory-owner.js';
 import { readIntent, writeIntent } from './enter-cluster.js';
+import { requireLocalDisk } from './local-disk.js';
 
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({
@@ -35,6 +36,7 @@ export const createInitIntent = (random: Random): BootstrapIntent => ({
 export async function prepareDirectory(path: string, intent: BootstrapIntent): Promise<string> {
   if (intent.joinTarget !== null) await discardRefusedInit(resolve(path));
   const directory = await ensureEmptyDirectory(path);
+  if (intent.joinTarget === null) requireLocalDisk(directory);
   writeIntent(directory, intent);
   return directory;
 }

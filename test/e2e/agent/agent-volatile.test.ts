@@ -20,18 +20,19 @@ const APPLICATION = `
   }`;
 const NODE_ARGS = ['--input-type=module', '-e', APPLICATION];
 
+const start = (directory: string, env: NodeJS.ProcessEnv): string =>
+  spawnSync(process.execPath, [...NODE_ARGS, directory], {
+    cwd: packageRoot(),
+    env: { ...process.env, ...env },
+    encoding: 'utf8',
+  }).stdout;
+
 const TMPFS = 0x01021994;
 const hasTmpfs = existsSync('/dev/shm') && statfsSync('/dev/shm').type === TMPFS;
 
 t.test('on tmpfs', { skip: !hasTmpfs && 'needs /dev/shm' }, async (t) => {
   const memory = mkdtempSync('/dev/shm/quorate-');
   t.teardown(() => rmSync(memory, { recursive: true, force: true }));
-  const start = (directory: string, env: NodeJS.ProcessEnv): string =>
-    spawnSync(process.execPath, [...NODE_ARGS, directory], {
-      cwd: packageRoot(),
-      env: { ...process.env, ...env },
-      encoding: 'utf8',
-    }).stdout;
   const production = { NODE_ENV: 'production' };
 
   const link = join(temporary(t), 'link');
@@ -68,4 +69,35 @@ t.test('in a container', { skip: PrivateEngine.missing() ?? false }, async (t) =
   t.equal(start('/srv/data', '--env', 'QUORATE_VOLATILE=1'), 'started');
   t.equal(start('/srv/data', '--volume', 'jobs:/srv/data'), 'started');
   t.equal(start('/srv/data/jobs', '--volume', `${temporary(t)}:/srv`), 'started');
+});
+
+/** Makes every directory of a process look as if it were on this type of file system. */
+function onFileSystem(type: number): Record<string, string> {
+  const preload = `
+    import fs from 'node:fs';
+    import { syncBuiltinESMExports } from 'node:module';
+    const { statfsSync } = fs;
+    fs.statfsSync = (path) => ({ ...statfsSync(path), type: ${type} });
+    syncBuiltinESMExports();`;
+  return { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(preload)}` };
+}
+
+t.test('on NFS or SMB', { skip: process.platform !== 'linux' && 'needs Linux' }, async (t) => {
+  const [nfs, smb] = [onFileSystem(0x6969), onFileSystem(0xfe534d42)];
+  const directory = join(temporary(t), 'data');
+
+  t.match(await cli(t, ['init', '--data-dir', directory], { env: smb }), {
+    code: 2,
+    stderr: /is on SMB.*QUORATE_VOLATILE=1/,
+  });
+  t.match(start(directory, nfs), /^invalidConfig .*is on NFS/);
+  t.equal(start(directory, { ...nfs, QUORATE_VOLATILE: '1' }), 'started\n');
+  t.equal(start(directory, nfs), 'started\n', 'an existing cluster keeps starting');
+
+  const prepared = join(temporary(t), 'data');
+  await cli(t, ['init', '--data-dir', prepared]);
+  t.match(await cli(t, ['manager', '--data-dir', prepared], { env: nfs }), {
+    code: 2,
+    stderr: /is on NFS/,
+  });
 });

@@ -6,6 +6,8 @@
  * To prevent that, the class of every thrown error gets a `Symbol.hasInstance`, which fails the task
  * in place of that wrong answer. The hook never answers true, although this process knows the class.
  * A replay on another worker might not know the class, and would then take the other branch.
+ *
+ * The same applies to an instance in the value of a step (stored-values.ts).
  */
 import { listPrototypes } from '../../../../model/util/class-members.js';
 

@@ -8,6 +8,7 @@
  */
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
+import { watchCopy } from './error-classes.js';
 import type { StoredError } from './stored-errors.js';
 import { KINDS } from './value-kinds.js';
 
@@ -49,6 +50,8 @@ export type Part =
   | Loss
   | { readonly shape: Shape }
   | { readonly scalar: Scalar }
+  /** The classes of an instance, which its copy lacks (error-classes.ts). */
+  | { readonly classes: readonly string[] }
   /** A name in KINDS, `undefined`, `bigint`, or `dictionary` for an object without a prototype. */
   | { readonly kind: string }
   | { readonly error: StoredError; readonly hasToJson: boolean }
@@ -79,6 +82,8 @@ export interface RestoreOptions {
   restoreError(stored: StoredError): unknown;
   /** A marker calls this before it throws. */
   onLostPartRead(step: string, error: Error): void;
+  /** Called instead of answering `instanceof` wrongly for an instance. */
+  onClassTested(className: string): void;
 }
 
 export const formatPath = (path: Path): string => path.map((key) => `.${key}`).join('');
@@ -121,6 +126,11 @@ function createRestorer(part: Part, options: RestoreOptions): Restorer {
   if ('lost' in part) return (json, path) => addMarkers(json as object, part, path, options);
   if ('shape' in part) return createInstanceRestorer(part.shape, options);
   if ('scalar' in part) return (json) => restoreScalar(json, part.scalar);
+  if ('classes' in part)
+    return (json) => {
+      watchCopy(json as object, { lostClasses: part.classes, onTested: options.onClassTested });
+      return json;
+    };
   if ('number' in part) return () => Number(part.number);
   if ('bigint' in part) return () => BigInt(part.bigint);
   if ('error' in part)

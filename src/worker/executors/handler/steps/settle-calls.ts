@@ -250,6 +250,10 @@ export class Answers {
     return restoreParts(value, parts, {
       restoreError: (stored) => this.#restoreError(stored),
       onLostPartRead: this.#run.onLostPartRead,
+      onClassTested: (className) => {
+        const message = `the value of step '${call.name}' is tested with instanceof ${className}, but a stored value keeps only its data: test one of its fields instead, or make the test inside the step`;
+        this.#run.onLostErrorPartUsed(codedError('invalidStep', message));
+      },
     });
   }
 }

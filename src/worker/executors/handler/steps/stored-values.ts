@@ -17,12 +17,14 @@ import {
   hasToJson,
   isInstance,
   listClassMembers,
+  listPrototypes,
 } from '../../../../model/util/class-members.js';
 import { getOrCreate } from '../../../../model/util/multimap.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../secret-mask.js';
 import { describeLostPart, isCollection, isThenable, toLossError } from '../json-loss.js';
+import { hookClasses, listLostClasses } from './error-classes.js';
 import {
   describeScalar,
   describeScalarShape,
@@ -52,8 +54,6 @@ import { findKind, KINDS, toBuffer } from './value-kinds.js';
  * objects that all refer to each other.
  */
 const MAX_VISITS = 1 << 21;
-/** PERF: a longer plain array is not searched for named properties. */
-const MAX_SEARCHED_ITEMS = 1000;
 /** These properties get no marker, because `await` and JSON read them from any object. */
 const NEVER_MARKED = new Set(['constructor', 'then', 'toJSON']);
 
@@ -98,6 +98,7 @@ class ValueSplitter {
   readonly #path: (string | number)[] = [];
   readonly #parents: unknown[] = [];
   readonly #membersByPrototype = new Map<unknown, string[]>();
+  readonly #classesByPrototype = new Map<unknown, string[]>();
   /** The shapes of the classes so far, by how an instance is stored and then by its prototype. */
   readonly #shapes = {
     fields: new Map<unknown, Shape>(),
@@ -158,6 +159,7 @@ class ValueSplitter {
   }
 
   #copyExactly(object: object): unknown {
+    this.#addClasses(listLostClasses(object));
     const restored = instances.get(object);
     if (restored !== undefined) {
       this.#addShape(restored.shape);
@@ -205,8 +207,24 @@ class ValueSplitter {
       );
     }
 
-    if (isInstance(object)) this.#addShapeOf(object, 'fields');
+    if (isInstance(object)) {
+      this.#addShapeOf(object, 'fields');
+      // Libraries test their rows and streams with `instanceof`, and go on if the answer is false.
+      if (!hasToJson(object) && !isOpaque(object)) this.#addClasses(this.#watchClasses(object));
+    }
     return this.#copyFields(object, object);
+  }
+
+  /** Returns the names of the instance's classes, whose `instanceof` will fail for a copy. */
+  #watchClasses(instance: object): string[] {
+    return getOrCreate(this.#classesByPrototype, Object.getPrototypeOf(instance), () => {
+      hookClasses(instance);
+      return listPrototypes(instance).slice(0, -1).map(getClassName);
+    });
+  }
+
+  #addClasses(classes: readonly string[]): void {
+    if (classes.length > 0) this.#addPart({ classes });
   }
 
   /** An object with `toJSON`, such as an ORM's row, loses whatever its JSON leaves out. */
@@ -361,11 +379,9 @@ class ValueSplitter {
 
 /** Includes the properties that JSON never sees, such as the markers of a restored object. */
 function listOwnNames(object: object): string[] {
-  const isLongArray =
-    Array.isArray(object) && object.constructor === Array && object.length > MAX_SEARCHED_ITEMS;
-  if (isLongArray) return [];
-
-  const names = Object.getOwnPropertyNames(object);
+  const allNames = Object.getOwnPropertyNames(object);
+  // PERF: the indexes of an array precede its `length`, and there may be a million of them.
+  const names = Array.isArray(object) ? allNames.slice(allNames.lastIndexOf('length')) : allNames;
   const markedSymbols = losses.get(object)?.lost.filter((name) => SYMBOLS.has(name));
   return markedSymbols === undefined ? names : [...names, ...markedSymbols];
 }

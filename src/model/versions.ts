@@ -136,8 +136,12 @@ export const RULES = {
   keptChunks: 11,
   /** A rule of a task: a try that emits around a checkpoint must say whether to keep its chunks. */
   declaredChunks: 11,
+  /** A rule of a task: a checkpoint that follows undeclared chunks has a `chunkMark`. */
+  chunkMarks: 11,
   /** A rule of a task: while undos are open, an irreversible step needs an `undo` of its own. */
   undoOfIrreversibleSteps: 11,
+  /** A rule of a task: the `undo` of an irreversible step precedes those of its parallel steps. */
+  irreversibleUndosFirst: 11,
   /** The retry of a parent or workflow does not continue a saga that was cancelled by force. */
   forcedCancelsStay: 11,
   /** A purge keeps the results of the dependencies of a task whose undoing is outstanding. */

@@ -148,6 +148,18 @@ export interface CheckpointValue {
   readonly payload: SerializedValue;
   /** The value's place in the history, so that a replay cannot replace it with an older value. */
   readonly seen: number;
+  /** Set if the value has followed chunks without `keepChunks`. Only workers read this field. */
+  readonly chunkMark?: ChunkMark;
+}
+
+/** Describes the chunks that a try had emitted when it set a checkpoint. */
+export interface ChunkMark {
+  /** A hash of the step's name. */
+  readonly emitter: string;
+  /** How many characters the try had emitted since it first read a checkpoint. */
+  readonly length: number;
+  /** A hash of those characters. Missing if the try had not read any checkpoint. */
+  readonly digest?: string;
 }
 
 /**

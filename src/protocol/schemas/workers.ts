@@ -212,7 +212,18 @@ const ENTRY_FIELDS = {
   wasAborted: Type.Optional(Type.Boolean()),
 };
 const ValuesSchema = Type.Array(
-  Type.Object({ name: CheckpointName, payload: PayloadSchema, seen: HistoryIndex }),
+  Type.Object({
+    name: CheckpointName,
+    payload: PayloadSchema,
+    seen: HistoryIndex,
+    chunkMark: Type.Optional(
+      Type.Object({
+        emitter: Type.String({ maxLength: 64 }),
+        length: HistoryIndex,
+        digest: Type.Optional(Type.String({ maxLength: 64 })),
+      }),
+    ),
+  }),
   { maxItems: MAX_STEPS },
 );
 

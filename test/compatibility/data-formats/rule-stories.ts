@@ -36,6 +36,8 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   // `apply` reads this rule only from a history's `rulesVersion`, which `taskRules` gates.
   exactValues: 'test/integration/cluster/task-rules.test.ts',
   declaredChunks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
+  chunkMarks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
+  irreversibleUndosFirst: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   undoOfIrreversibleSteps: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',

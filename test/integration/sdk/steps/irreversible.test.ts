@@ -310,3 +310,58 @@ t.test('the step is refused before it runs, until the upgrade is finished', asyn
   await fleet.elapse(5000);
   t.same([(await fleet.getTask(id)).state, log], ['succeeded', ['charge', 'ship']]);
 });
+
+for (const hasUndo of [true, false])
+  for (const ending of ['timeout', 'backoff', 'success'])
+    t.test(`a parallel step that begins later stays (${ending}, undo: ${hasUndo})`, async (t) => {
+      const { cluster, client, log, submit, work, stateAfter } = await startSaga(t);
+      const options = { irreversible: true, ...(hasUndo && { undo: refuse }) };
+      const ship = async () => {
+        if (ending === 'backoff') throw new Error('503');
+        await cluster.sleep('10s');
+        if (ending === 'timeout') refuse();
+      };
+      await submit(async (_, context) => {
+        await Promise.all([
+          context.step('ship', ship, { ...options, backoff: { delay: '1h' } }),
+          context.step('price', () => cluster.sleep('1s')).then(() => work(context, 'charge')),
+        ]);
+        await work(context, 'insure').then(refuse);
+      });
+
+      await cluster.advance('1m');
+      if (ending === 'backoff') await client.cancel('main');
+      const outcome = [await stateAfter('1m'), log];
+      if (ending === 'success')
+        t.same(outcome, [
+          ['failed', undefined],
+          ['charge', 'insure', '-insure'],
+        ]);
+      else t.same(outcome, [['failed', 'outstanding'], ['charge']]);
+    });
+
+t.test('a step that follows the failure of an irreversible step is undone first', async (t) => {
+  const { log, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    await context
+      .step('ship', refuse, { irreversible: true, undo: refuse })
+      .catch(() => work(context, 'voucher').then(refuse));
+  });
+
+  t.same(await stateAfter('1m'), ['failed', 'outstanding']);
+  t.same(log, ['charge', 'voucher', '-voucher']);
+});
+
+t.test('a deploy that removes a failed irreversible step refunds nothing', async (t) => {
+  const { log, submit, work, stateAfter } = await startSaga(t);
+  let hasRun = false;
+  await submit(async (_, context) => {
+    await work(context, 'charge');
+    if (hasRun) return;
+    hasRun = true;
+    await context.step('ship', refuse, IRREVERSIBLE);
+  });
+
+  t.same([await stateAfter('1h'), log], [['failed', 'outstanding'], ['charge']]);
+});

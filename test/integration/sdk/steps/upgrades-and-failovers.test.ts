@@ -1,5 +1,5 @@
 /** Large results, kept chunks and irreversible steps, across an upgrade and a change of the leader. */
-import type { Handler, HandlerContext } from '../../../../src/index.js';
+import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.js';
 import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../support/exact-tap.js';
 import { type Fleet, openFleet } from '../../../support/probation/fleet.js';
@@ -16,6 +16,15 @@ const PROGRAMS: Record<string, [(context: HandlerContext) => Promise<unknown>, s
         emit(1);
         await setCheckpoint('page', 1);
         emit(2);
+      }),
+    'invalidStep',
+  ],
+  'skips chunks in a retry': [
+    ({ step, getCheckpoint, setCheckpoint }) =>
+      step('speak', async ({ emit, attempt }) => {
+        emit(getCheckpoint('page') ?? 0);
+        await setCheckpoint('page', attempt);
+        if (attempt === 1) throw new Error('cut off');
       }),
     'invalidStep',
   ],
@@ -107,4 +116,32 @@ t.test('a step streams the results of children while the leader changes', async 
   await fleet.failOver();
   await fleet.elapse(30_000);
   t.same([(await fleet.getTask(id)).state, readCount], ['succeeded', PAGES.length]);
+});
+
+t.test('a running task keeps the old order of its undos', async (t) => {
+  const undone: string[] = [];
+  const order: Handler = async (_, { step, sleep }) => {
+    await sleep('pack', '10s');
+    const ship = () => fleet.sleep(2000).then(() => Promise.reject(new NonRetryableError('lost')));
+    await Promise.all([
+      step('ship', ship, { irreversible: true, undo: () => undone.push('ship') }),
+      step('price', () => fleet.sleep(1000)).then(() =>
+        step('charge', () => {}, { undo: () => undone.push('charge') }),
+      ),
+    ]);
+  };
+  const fleet = await openFleet(t, { v1: { order } });
+  const { state } = fleet.cluster;
+  const { version } = state;
+
+  state.version = OLDEST_PEER_VERSION;
+  await fleet.submit('order');
+  await fleet.elapse(2000);
+  state.version = version;
+  await fleet.elapse(30_000);
+  t.same(undone.splice(0), ['charge', 'ship']);
+
+  await fleet.submit('order');
+  await fleet.elapse(30_000);
+  t.same(undone, ['ship', 'charge']);
 });

@@ -168,3 +168,105 @@ t.test('a wrong option fails the task', async (t) => {
     t.equal(await outcomeAfter('1m'), 'invalidStep');
   }
 });
+
+/** Each first try throws right after a checkpoint that lacks `keepChunks`. */
+const cutOff = async ({ setCheckpoint }: HandlerContext, { attempt }: Emitter) => {
+  await setCheckpoint('done', true);
+  if (attempt === 1) throw new Error('cut off');
+};
+
+const RETRIES: Record<string, [Loop, unknown[] | 'invalidStep']> = {
+  'emits nothing': [
+    async (context, emitter) => {
+      if (!context.getCheckpoint('done')) emitter.emit('text');
+      await cutOff(context, emitter);
+    },
+    ['text'],
+  ],
+  'emits nothing, sets the checkpoint again, and fails too': [
+    async (context, emitter) => {
+      if (!context.getCheckpoint('done')) emitter.emit('text');
+      await context.setCheckpoint('done', emitter.attempt);
+      if (emitter.attempt < 3) throw new Error('cut off');
+    },
+    ['text'],
+  ],
+  'greets before it reads the checkpoint': [
+    async (context, emitter) => {
+      emitter.emit(`try ${emitter.attempt}`);
+      if (!context.getCheckpoint('done')) await cutOff(context, emitter);
+    },
+    ['try 2'],
+  ],
+  'greets after it has read the checkpoint': [
+    async (context, emitter) => {
+      const isDone = context.getCheckpoint('done');
+      emitter.emit('hello');
+      if (!isDone) await cutOff(context, emitter);
+    },
+    ['hello'],
+  ],
+  'emits the saved text in one piece, and more': [
+    async (context, emitter) => {
+      for (const text of context.getCheckpoint('done') ? ['ab', 'c'] : ['a', 'b'])
+        emitter.emit(text);
+      await cutOff(context, emitter);
+    },
+    ['ab', 'c'],
+  ],
+  'never reads a checkpoint': [
+    async (context, emitter) => {
+      emitter.emit(emitter.attempt);
+      await cutOff(context, emitter);
+    },
+    [2],
+  ],
+  'emits only the next page': [
+    async (context, emitter) => {
+      emitter.emit(context.getCheckpoint('done') ? 2 : 1);
+      await cutOff(context, emitter);
+    },
+    'invalidStep',
+  ],
+  'alone reads the checkpoint, and emits the next page': [
+    async (context, emitter) => {
+      emitter.emit(emitter.attempt > 1 && context.getCheckpoint('done') ? 2 : 1);
+      await cutOff(context, emitter);
+    },
+    'invalidStep',
+  ],
+  'greets, and skips the text': [
+    async (context, emitter) => {
+      emitter.emit('hello');
+      if (context.getCheckpoint('done')) return;
+      emitter.emit('text');
+      await cutOff(context, emitter);
+    },
+    'invalidStep',
+  ],
+  'says that it replaces the chunks': [
+    async (context, emitter) => {
+      const isRetry = context.getCheckpoint('done');
+      emitter.emit(emitter.attempt);
+      if (isRetry) await context.setCheckpoint('other', 1, { keepChunks: false });
+      else await cutOff(context, emitter);
+      if (emitter.attempt === 2) throw new Error('cut off');
+    },
+    [3],
+  ],
+};
+for (const [step, place] of Object.entries(PLACES))
+  for (const [retry, [loop, expected]] of Object.entries(RETRIES))
+    t.test(`${step}: after a checkpoint without the option, a retry ${retry}`, async (t) => {
+      const { client, submit, outcomeAfter } = await start(t);
+      await submit(place(loop));
+      const outcome = await outcomeAfter('5m');
+
+      if (expected === 'invalidStep') {
+        t.equal(outcome, expected);
+        t.match((await client.getTask('main')).result?.error, /not emitted those chunks again/);
+      } else {
+        const events = (await take(client.stream('main'))).filter((event) => !/^reset/.test(event));
+        t.same(events, [...expected.map((chunk) => `${step}: ${chunk}`), 'end succeeded']);
+      }
+    });

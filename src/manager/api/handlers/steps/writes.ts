@@ -11,6 +11,7 @@ import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/sta
 import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
 import { taskId } from '../../../../model/ids.js';
 import {
+  type ChunkMark,
   type EntryWrite,
   HISTORY_LIMITS,
   type HistoryWrite,
@@ -152,6 +153,13 @@ function isValidChunk(json: string): boolean {
   }
 }
 
+/** A request may have further fields, which no limit would count. */
+const toStoredMark = ({ emitter, length, digest }: ChunkMark): ChunkMark => ({
+  emitter,
+  length,
+  ...(digest !== undefined && { digest }),
+});
+
 /** The write without its children, or null if a value is too large for any history. */
 function toStoredWrite({
   seq,
@@ -183,7 +191,12 @@ function toStoredWrite({
   const write = {
     seq,
     entries: entries.map(toStoredEntry),
-    values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
+    values: values.map(({ name, payload, seen, chunkMark }) => ({
+      name,
+      payload: toStored(payload),
+      seen,
+      ...(chunkMark && { chunkMark: toStoredMark(chunkMark) }),
+    })),
     ...(segments && { segments: segments.map(({ name, chunks }) => ({ name, chunks })) }),
     ...(keptSteps && { keptSteps }),
     ...(rulesVersion !== undefined && { rulesVersion }),

@@ -23,12 +23,15 @@
  *    last value becomes the recorded value of the read.
  */
 import { isDeepStrictEqual } from 'node:util';
-import type { CheckpointValue } from '../../../../model/steps/history.js';
+import type { CheckpointValue, ChunkMark } from '../../../../model/steps/history.js';
 import type { SerializedValue } from '../../../../model/tasks/payload.js';
+import { hashEmitter } from './chunk-marks.js';
 import type { Note, Replay } from './replay.js';
 
 /** The value of a checkpoint, or null if the checkpoint has never been set. */
 type Payload = SerializedValue | null;
+
+type NewValue = Omit<CheckpointValue, 'seen'>;
 
 const MIN_WRITES_OF_LOOP = 2;
 
@@ -52,6 +55,8 @@ export class Checkpoints {
   /** What the handler has last read or set outside its steps, even if rule 2 dropped the write. */
   readonly #handlerView = new Map<string, { readonly payload: Payload; readonly seen: number }>();
   readonly #writtenInThisRun = new Set<string>();
+  /** The mark that covers the most chunks of each step, by its `emitter` (chunk-marks.ts). */
+  readonly #marks = new Map<string, ChunkMark>();
 
   /** `record` appends a note to the history. */
   constructor(
@@ -63,6 +68,7 @@ export class Checkpoints {
     this.#recordedReads = reads;
     this.#cursors = new Map(cursors);
     this.#record = record;
+    for (const value of values) this.#addMark(value);
   }
 
   /** Whether this run has read any checkpoint outside its steps. */
@@ -74,9 +80,32 @@ export class Checkpoints {
     return this.#latest.get(name)?.payload ?? null;
   }
 
+  findMark(step: string): ChunkMark | undefined {
+    return this.#marks.size === 0 ? undefined : this.#marks.get(hashEmitter(step));
+  }
+
+  /** Removes the marks of a step, and returns the values that must be written again. */
+  removeMarks(step: string): CheckpointValue[] {
+    const emitter = this.findMark(step)?.emitter;
+    if (emitter === undefined) return [];
+    this.#marks.delete(emitter);
+
+    const unmarked = [...this.#latest.values()].flatMap(({ chunkMark, ...value }) =>
+      chunkMark?.emitter === emitter ? value : [],
+    );
+    for (const value of unmarked) this.#latest.set(value.name, value);
+    return unmarked;
+  }
+
+  #addMark({ chunkMark }: CheckpointValue): void {
+    if (chunkMark === undefined) return;
+    const earlierLength = this.#marks.get(chunkMark.emitter)?.length ?? 0;
+    if (chunkMark.length >= earlierLength) this.#marks.set(chunkMark.emitter, chunkMark);
+  }
+
   /** Returns the value to write, with a place after everything that the handler has done so far. */
-  setInStep(name: string, payload: SerializedValue, seen: number): CheckpointValue {
-    return this.#store({ name, payload, seen: seen + 1 });
+  setInStep(value: NewValue, seen: number): CheckpointValue {
+    return this.#store({ ...value, seen: seen + 1 });
   }
 
   getOutsideSteps(name: string, seen: number): Payload {
@@ -109,10 +138,11 @@ export class Checkpoints {
   }
 
   /** Returns the value to write, or null if rule 2 drops the write. */
-  setOutsideSteps(name: string, payload: SerializedValue, seen: number): CheckpointValue | null {
+  setOutsideSteps(newValue: NewValue, seen: number): CheckpointValue | null {
+    const { name, payload } = newValue;
     this.#handlerView.set(name, { payload, seen });
 
-    const value = { name, payload, seen };
+    const value = { ...newValue, seen };
     const isRepeat = isDeepStrictEqual(this.#getFromEarlierRun(name), value);
     if (isRepeat || this.#isEarlierRunAhead(name, seen)) return null;
     return this.#store(value);
@@ -150,6 +180,7 @@ export class Checkpoints {
 
     this.#writtenInThisRun.add(name);
     this.#latest.set(name, value);
+    this.#addMark(value);
     return value;
   }
 }

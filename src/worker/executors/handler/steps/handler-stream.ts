@@ -22,6 +22,7 @@ export class HandlerStream {
   readonly #hooks: TryHooks;
   #try: TryStream | null = null;
   #isUsed = false;
+  #hasReadCheckpoint = false;
   #hasEnded = false;
 
   constructor(writer: StreamWriter, hooks: TryHooks) {
@@ -43,10 +44,16 @@ export class HandlerStream {
     this.#try = this.#writer.beginTry(HANDLER_STEP, this.#hooks);
   }
 
+  onCheckpointRead(): void {
+    this.#hasReadCheckpoint = true;
+    this.#try?.onCheckpointRead();
+  }
+
   emit(chunk: unknown): void {
     if (this.#hasEnded) return;
     this.#isUsed = true;
     this.#try ??= this.#writer.beginTry(HANDLER_STEP, this.#hooks);
+    if (this.#hasReadCheckpoint) this.#try.onCheckpointRead();
     this.#try.emit(chunk);
   }
 

@@ -72,6 +72,11 @@ export class Phase {
     return this.cancel !== null;
   }
 
+  /** Whether a cancel or a stop may have made the handler, or a step, return early. */
+  get isCutShort(): boolean {
+    return this.isCancelled || this.stop !== null;
+  }
+
   /** Whether the worker has been told how the run has ended. */
   get hasEnded(): boolean {
     return isEnded(this.#stage);

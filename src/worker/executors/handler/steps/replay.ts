@@ -87,6 +87,17 @@ export type Note =
 export const HAS_PARTS = 'parts';
 /** The `fingerprint` of an `undoable` entry whose step began while another call was open. */
 export const IS_PARALLEL = 'parallel';
+/** The `fingerprint` of the `undoable` entry of an irreversible step. */
+export const IS_IRREVERSIBLE = 'irreversible';
+
+export interface Undoable {
+  /** Says in which order the steps began. */
+  readonly index: number;
+  /** The key of the step that runs the `undo`. */
+  readonly undoKey: string;
+  readonly isParallel: boolean;
+  readonly isIrreversible: boolean;
+}
 
 export type CallKind = 'step' | 'sleep' | 'wait' | 'children';
 
@@ -142,14 +153,8 @@ export class Replay {
   /** The names of the steps that were open at a cancel, by the index of that cancel. */
   readonly openAtCancel = new Map<number, ReadonlySet<string>>();
   readonly #parts = new Map<string, readonly StoredPart[]>();
-  /**
-   * The steps and children with an `undo` that have begun since the last irreversible step, by name.
-   * `index` says in which order they began, and `undoKey` is the key of the step that runs the `undo`.
-   */
-  readonly undoable = new Map<
-    string,
-    { readonly index: number; readonly undoKey: string; readonly isParallel: boolean }
-  >();
+  /** The steps and children with an `undo` that have begun since the last irreversible step, by name. */
+  readonly undoable = new Map<string, Undoable>();
   /** Whether the managers know that the task has an irreversible step. */
   hasIrreversibleStep = false;
   /** The index of the last `irreversibleDone` entry, or -1. */
@@ -300,8 +305,12 @@ export class Replay {
   #addUndoable({ name, fingerprint }: HistoryEntry, entryIndex: number): void {
     // If a deploy has added the `undo` to a finished step, the entry comes after later steps.
     const index = this.calls.get(toKey(name))?.outcome?.index ?? entryIndex;
-    const isParallel = fingerprint === IS_PARALLEL;
-    this.undoable.set(name, { index, undoKey: toKey(toUndoName(name)), isParallel });
+    this.undoable.set(name, {
+      index,
+      undoKey: toKey(toUndoName(name)),
+      isParallel: fingerprint === IS_PARALLEL,
+      isIrreversible: fingerprint === IS_IRREVERSIBLE,
+    });
   }
 
   #addStepOutcome(entry: HistoryEntry, index: number): StoredCall {

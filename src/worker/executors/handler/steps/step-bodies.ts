@@ -105,6 +105,11 @@ export class Bodies {
     return this.#running.size > 0;
   }
 
+  /** Whether the step is running, or waits for its next try. */
+  isUnderWay(call: Call): boolean {
+    return this.#running.has(call) || this.#replay.calls.get(call.key)?.isInBackoff === true;
+  }
+
   /** Whether the run was stopped or aborted. */
   get #isEnding(): boolean {
     return this.#run.phase.stop !== null || this.#run.phase.isAborted;
@@ -293,6 +298,7 @@ export class Bodies {
         },
       });
       stream.end();
+      if (!this.#run.phase.isCutShort) stream.checkRepeated();
 
       // A body that made a forbidden call, or saw the stop, may have returned half of its work.
       if (scope.isRefused || host.hasNoticedStop()) {

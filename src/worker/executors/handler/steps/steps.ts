@@ -158,7 +158,7 @@ export class Steps {
     this.#writer = new EntryWriter(this.#sync, () => this.#answers.seen);
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#results = new RunResults(host);
-    const stream = new StreamWriter(host, this.#sync, this.#mask);
+    const stream = new StreamWriter(host, this.#sync, this.#checkpoints);
     this.#handlerStream = new HandlerStream(stream, { onRefused: (error) => this.#fail(error) });
 
     const shared: SharedRun = {
@@ -372,6 +372,7 @@ export class Steps {
       return undefined;
     }
 
+    (this.#scope?.stream ?? this.#handlerStream).onCheckpointRead();
     const payload = this.isInBody
       ? this.#checkpoints.getLatest(name)
       : this.#checkpoints.getOutsideSteps(name, this.#answers.seen);
@@ -390,12 +391,13 @@ export class Steps {
       const keepChunks = checkBoolean('keepChunks', options.keepChunks);
       const payload = encodeCheckpoint(name, value, this.#mask, this.#host.assignment);
       const stream = this.#scope?.stream ?? this.#handlerStream.currentTry;
-      const keptStep = stream?.onCheckpoint(name, keepChunks) ?? null;
+      const { keptStep, chunkMark } = stream?.onCheckpoint(name, keepChunks) ?? {};
+      const newValue = { name, payload, ...(chunkMark && { chunkMark }) };
 
       const { seen } = this.#answers;
       const toWrite = this.isInBody
-        ? this.#checkpoints.setInStep(name, payload, seen)
-        : this.#checkpoints.setOutsideSteps(name, payload, seen);
+        ? this.#checkpoints.setInStep(newValue, seen)
+        : this.#checkpoints.setOutsideSteps(newValue, seen);
 
       // Code that reacts to an answer always runs while the next turn is scheduled. If no turn is
       // scheduled, the handler has moved on by itself, after awaiting something outside its steps.
@@ -405,7 +407,7 @@ export class Steps {
       // The first step writes its `begin` entry only later. Write the notes now, because the value
       // that the handler has read from a checkpoint must be stored before the checkpoint changes.
       if (this.#callCount > 0) this.#writer.writeDeferredNotes();
-      const item = keptStep === null ? toWrite : { name: keptStep, checkpoint: toWrite };
+      const item = keptStep === undefined ? toWrite : { name: keptStep, checkpoint: toWrite };
       return this.inTurn(item === null ? Promise.resolve() : this.#writeCheckpoint(name, item));
     } catch (error) {
       return this.#refuse(name, error);
@@ -530,6 +532,8 @@ export class Steps {
    */
   onHandlerEnd(end: HandlerEnd): void {
     this.#handlerStream.end();
+    if (end.type === 'returned' && !this.#phase.isCutShort)
+      this.#handlerStream.currentTry?.checkRepeated();
     if (this.isUndoRun) {
       this.#undos.onReplayEnd(end);
       return;

@@ -21,6 +21,7 @@ import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../secret-mask.js';
 import { hasExactValues } from '../../value-rule.js';
 import type { StepsHost } from './calls.js';
+import type { Checkpoints } from './checkpoints.js';
 import type { HistorySync } from './history.js';
 import { type TryHooks, TryStream } from './try-stream.js';
 
@@ -33,6 +34,7 @@ export class StreamWriter {
   readonly #host: StepsHost;
   readonly #sync: HistorySync;
   readonly #mask: SecretMask;
+  readonly #checkpoints: Checkpoints;
   /** The chunks that have not been sent, by the name of their step. */
   readonly #buffers = new Map<string, { readonly chunks: string[]; bytes: number }>();
   /** The steps that have emitted a chunk in this run. */
@@ -43,18 +45,22 @@ export class StreamWriter {
   #lastWriteMs = 0;
   #isFlushScheduled = false;
 
-  constructor(host: StepsHost, sync: HistorySync, mask: SecretMask) {
+  constructor(host: StepsHost, sync: HistorySync, checkpoints: Checkpoints) {
     this.#host = host;
     this.#sync = sync;
-    this.#mask = mask;
+    this.#mask = host.mask;
+    this.#checkpoints = checkpoints;
   }
 
-  /** A new try resets its step, even if the new try will not emit anything. */
   beginTry(name: string, hooks: TryHooks): TryStream {
-    this.reset(name);
-
     return new TryStream(name, hooks, {
       needsDeclaration: hasTaskRule(this.#host.assignment, 'declaredChunks'),
+      usesMarks: hasTaskRule(this.#host.assignment, 'chunkMarks'),
+      earlierMark: this.#checkpoints.findMark(name),
+      removeMarks: () => {
+        for (const value of this.#checkpoints.removeMarks(name)) this.#sync.write(value);
+      },
+      reset: () => this.reset(name),
       encode: (chunk) => encodeChunk(name, chunk, this.#mask, this.#host.assignment),
       append: (json) => this.#emit(name, json),
       flush: () => this.flush(name),

@@ -6,9 +6,15 @@
  *
  * Both handlers make the same calls, so the author has to say which is meant, with `keepChunks`. A
  * try that emits both before and after a checkpoint without that option fails its task.
+ *
+ * A try may also throw right after such a checkpoint, which then has a mark (chunk-marks.ts). If the
+ * retry emits nothing, the earlier chunks stay. Otherwise the retry replaces them, and fails its task
+ * unless it has emitted the marked chunks again.
  */
+import type { ChunkMark } from '../../../../model/steps/history.js';
 import { describeEmitter } from '../../../../model/steps/stream.js';
 import { codedError } from '../../errors.js';
+import { ChunkDigest, hashEmitter } from './chunk-marks.js';
 import type { KeptChunks } from './history.js';
 
 export interface TryHooks {
@@ -22,11 +28,25 @@ export interface TryHooks {
 interface Output {
   /** False for a task that has begun before `keepChunks` was required. */
   readonly needsDeclaration: boolean;
+  /** False for a task that has begun before checkpoints had marks. */
+  readonly usesMarks: boolean;
+  /** The mark that an earlier try of this step has left. */
+  readonly earlierMark: ChunkMark | undefined;
+  removeMarks(): void;
+  /** Withdraws the unkept chunks of earlier tries. */
+  reset(): void;
   /** Throws if the chunk is not valid. */
   encode(chunk: unknown): string;
   append(json: string): void;
   flush(): void;
   write(kept: KeptChunks): void;
+}
+
+/** What the write of a checkpoint must store about the stream. */
+interface CheckpointEffect {
+  /** The step whose chunks the write must keep. */
+  readonly keptStep?: string;
+  readonly chunkMark?: ChunkMark | undefined;
 }
 
 export class TryStream {
@@ -36,6 +56,11 @@ export class TryStream {
   #chunks: 'none' | 'kept' | 'unkept' = 'none';
   /** The first checkpoint that has followed unkept chunks, and has not said what becomes of them. */
   #undeclaredCheckpoint: string | null = null;
+  /** The mark whose chunks this try must emit again if it emits anything. */
+  #dueMark: ChunkMark | undefined;
+  /** The chunks since the first read of a checkpoint: all of them, and as many as `#dueMark` has. */
+  #sinceRead: { readonly all: ChunkDigest; readonly repeated: ChunkDigest } | null = null;
+  #hasReadFirst = false;
   #refusal: Error | null = null;
   #hasEnded = false;
 
@@ -43,34 +68,77 @@ export class TryStream {
     this.#step = step;
     this.#hooks = hooks;
     this.#output = output;
+    this.#dueMark = output.earlierMark;
+    if (this.#dueMark === undefined) output.reset();
   }
 
   readonly emit = (chunk: unknown): void => {
     if (this.#hasEnded) return;
-    if (this.#undeclaredCheckpoint !== null) throw this.#refuse(this.#undeclaredCheckpoint);
+    if (this.#undeclaredCheckpoint !== null) throw this.#refuseEmit(this.#undeclaredCheckpoint);
     const json = this.#output.encode(chunk);
 
-    if (this.#chunks === 'none') this.#hooks.beforeFirstChunk?.();
+    if (this.#chunks === 'none') {
+      if (this.#dueMark !== undefined) this.#output.reset();
+      this.#hooks.beforeFirstChunk?.();
+    }
     this.#chunks = 'unkept';
+    this.#sinceRead?.all.add(json);
+    this.#sinceRead?.repeated.add(json);
     this.#output.append(json);
   };
 
-  /**
-   * Call this before a checkpoint is written. Returns the name of the step if that write must keep
-   * the step's chunks, and otherwise null.
-   */
-  onCheckpoint(name: string, keepChunks: boolean | undefined): string | null {
+  onCheckpointRead(): void {
+    if (this.#sinceRead !== null) return;
+    this.#hasReadFirst = this.#chunks === 'none';
+    this.#sinceRead = {
+      all: new ChunkDigest(),
+      repeated: new ChunkDigest(this.#dueMark?.length ?? 0),
+    };
+  }
+
+  /** Call this before a checkpoint is written. */
+  onCheckpoint(name: string, keepChunks: boolean | undefined): CheckpointEffect {
+    if (keepChunks !== false) this.checkRepeated();
     // If the handler has caught the refusal, its checkpoint would move past the chunks that were lost.
     if (this.#refusal !== null) throw this.#refusal;
-    if (this.#chunks !== 'unkept') return null;
+    // The new value may replace the value that has the mark.
+    if (this.#chunks !== 'unkept') return { chunkMark: this.#dueMark };
 
-    if (keepChunks === undefined && this.#output.needsDeclaration)
-      this.#undeclaredCheckpoint ??= name;
-    if (!keepChunks) return null;
+    this.#dueMark = undefined;
+    if (keepChunks === undefined) return this.#onUndeclaredCheckpoint(name);
 
+    this.#output.removeMarks();
+    if (!keepChunks) return {};
     this.#output.flush();
     this.#chunks = 'kept';
-    return this.#step;
+    if (this.#sinceRead !== null) this.#sinceRead = { ...this.#sinceRead, all: new ChunkDigest() };
+    return { keptStep: this.#step };
+  }
+
+  #onUndeclaredCheckpoint(name: string): CheckpointEffect {
+    if (this.#output.needsDeclaration) this.#undeclaredCheckpoint ??= name;
+    if (!this.#output.usesMarks) return {};
+
+    // A retry may rely on the chunks, so they must be stored before the mark is.
+    this.#output.flush();
+    const emitter = hashEmitter(this.#step);
+    return { chunkMark: { emitter, length: 0, ...this.#sinceRead?.all.read() } };
+  }
+
+  /** Fails the task if this try has replaced marked chunks by others. Call this when it returns. */
+  checkRepeated(): void {
+    const mark = this.#dueMark;
+    if (mark === undefined || this.#chunks === 'none' || this.#hasRepeated(mark)) return;
+
+    this.#refuse(
+      `${describeEmitter(this.#step)} has set a checkpoint after its chunks, and its retry has not emitted those chunks again. If a retry continues after the earlier chunks, set the checkpoint with { keepChunks: true }. If a retry replaces them, use { keepChunks: false }. Then retry the task with --fresh`,
+    );
+  }
+
+  #hasRepeated({ length, digest }: ChunkMark): boolean {
+    // The earlier try began without reading a checkpoint, so a try that reads one first is resuming.
+    if (digest === undefined) return !this.#hasReadFirst;
+    return length === 0 || this.#sinceRead?.repeated.read().digest === digest;
   }
 
   /** Sends the remaining chunks. Later chunks are ignored, because a new try may have begun. */
@@ -79,16 +147,21 @@ export class TryStream {
     this.#output.flush();
   }
 
-  #refuse(checkpoint: string): Error {
+  #refuseEmit(checkpoint: string): Error {
     if (this.#refusal !== null) return this.#refusal;
-    this.#refusal = codedError(
-      'invalidStep',
-      `${describeEmitter(this.#step)} emits both before and after the checkpoint '${checkpoint}'. If a retry continues after the earlier chunks, set the checkpoint with { keepChunks: true }, and retry the task. If a retry emits those chunks again, use { keepChunks: false }, and retry the task with --fresh. In Python, the option is keep_chunks`,
-    );
 
     // The checkpoint is stored, so a retry with the corrected code continues after these chunks.
     this.#output.flush();
     this.#output.write({ name: this.#step, checkpoint: null });
+    this.#output.removeMarks();
+    return this.#refuse(
+      `${describeEmitter(this.#step)} emits both before and after the checkpoint '${checkpoint}'. If a retry continues after the earlier chunks, set the checkpoint with { keepChunks: true }, and retry the task. If a retry emits those chunks again, use { keepChunks: false }, and retry the task with --fresh`,
+    );
+  }
+
+  #refuse(reason: string): Error {
+    if (this.#refusal !== null) return this.#refusal;
+    this.#refusal = codedError('invalidStep', `${reason}. In Python, the option is keep_chunks`);
     this.#hooks.onRefused(this.#refusal);
     return this.#refusal;
   }

@@ -18,6 +18,7 @@
  */
 import { AsyncResource } from 'node:async_hooks';
 import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/steps/history.js';
+import { hasTaskRule } from '../../../../model/steps/task-rules.js';
 import { isRepairable } from '../../../../model/steps/undo.js';
 import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Timer } from '../../../../shared/clock.js';
@@ -25,13 +26,14 @@ import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '.
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
 import {
   findOpenUndo,
+  getUndoPlace,
   lacksOwnUndo,
   mayRunWithoutUndo,
   stopUndoing,
   toMissingUndoError,
 } from './irreversible.js';
 import type { SharedRun } from './phase.js';
-import { IS_PARALLEL, type Replay, toKey } from './replay.js';
+import { IS_IRREVERSIBLE, IS_PARALLEL, type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
 import { UNDO_POLICY } from './retries.js';
 import type { RunResults } from './run-results.js';
@@ -139,11 +141,36 @@ export class Undos {
     if (this.#replay.isKept(call.name)) return true;
     if (this.#declared.has(call.name)) return false;
 
+    const isFirst = this.#replay.undoable.size === 0;
+    if (isFirst && this.#putsIrreversibleFirst && this.#replay.hasIrreversibleStep)
+      this.#guardIrreversibleSteps();
+
+    this.#appendUndoable(call);
+    return false;
+  }
+
+  get #putsIrreversibleFirst(): boolean {
+    return hasTaskRule(this.#host.assignment, 'irreversibleUndosFirst');
+  }
+
+  /** An irreversible step may have begun without an `undo`, because there was nothing to undo yet. */
+  #guardIrreversibleSteps(): void {
+    const { open, bodies } = this.#run;
+    for (const call of open.values()) {
+      if (!lacksOwnUndo(call, this.#host.assignment) || !bodies.isUnderWay(call)) continue;
+      call.undo = stopUndoing;
+      this.#appendUndoable(call);
+    }
+  }
+
+  #appendUndoable(call: Call): void {
     const { open, writer } = this.#run;
     const isParallel = open.size > (open.has(call.key) ? 1 : 0);
-    writer.append(call, { kind: 'undoable', ...(isParallel && { fingerprint: IS_PARALLEL }) });
+    const isIrreversible = call.step?.isIrreversible && this.#putsIrreversibleFirst;
+    const fingerprint = isIrreversible ? IS_IRREVERSIBLE : isParallel && IS_PARALLEL;
+
+    writer.append(call, { kind: 'undoable', ...(fingerprint && { fingerprint }) });
     this.#declared.add(call.name);
-    return false;
   }
 
   /** The handler has made a valid call. */
@@ -214,10 +241,12 @@ export class Undos {
 
   /**
    * Whether the code no longer has this step. The replay may have ended in another branch while a
-   * parallel step is still queued behind a limiter, so such a step never counts as missing.
+   * parallel step is still queued behind a limiter, so such a step never counts as missing. Neither
+   * does an irreversible step, because only its `undo` knows whether the others may run.
    */
   #isMissing(name: string): boolean {
-    return !this.#reached.has(name) && !this.#replay.undoable.get(name)?.isParallel;
+    const { isParallel, isIrreversible } = this.#replay.undoable.get(name) ?? {};
+    return !this.#reached.has(name) && !isParallel && !isIrreversible;
   }
 
   /**
@@ -243,9 +272,10 @@ export class Undos {
   #findNext(accepts: (name: string) => boolean): string | null {
     const { undoable, calls } = this.#replay;
     let next: { name: string; index: number } | null = null;
-    for (const [name, { index, undoKey }] of undoable) {
+    for (const [name, step] of undoable) {
+      const index = getUndoPlace(name, step, this.#replay);
       const isLater = next === null || index > next.index;
-      const isDue = isLater && calls.get(undoKey)?.outcome?.entry.kind !== 'step';
+      const isDue = isLater && calls.get(step.undoKey)?.outcome?.entry.kind !== 'step';
       if (isDue && accepts(name)) next = { name, index };
     }
     return next?.name ?? null;

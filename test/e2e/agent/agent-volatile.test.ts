@@ -1,10 +1,10 @@
 /** In production, an agent creates no cluster that the next deploy would lose. */
 import { spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync, statfsSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdtempSync, rmSync, statfsSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
 import { cli, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 t.setTimeout(600_000);
@@ -72,18 +72,19 @@ t.test('in a container', { skip: PrivateEngine.missing() ?? false }, async (t) =
 });
 
 /** Makes every directory of a process look as if it were on this type of file system. */
-function onFileSystem(type: number): Record<string, string> {
-  const preload = `
-    import fs from 'node:fs';
-    import { syncBuiltinESMExports } from 'node:module';
+function onFileSystem(t: Test, type: number): Record<string, string> {
+  const preload = join(temporary(t), 'statfs.cjs');
+  const source = `
+    const fs = require('node:fs');
     const { statfsSync } = fs;
-    fs.statfsSync = (path) => ({ ...statfsSync(path), type: ${type} });
-    syncBuiltinESMExports();`;
-  return { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(preload)}` };
+    fs.statfsSync = (path) => ({ ...statfsSync(path), type: ${type} });`;
+  writeFileSync(preload, source);
+  // The thread of an agent's manager does not inherit an --import.
+  return { NODE_OPTIONS: `--require ${preload}` };
 }
 
 t.test('on NFS or SMB', { skip: process.platform !== 'linux' && 'needs Linux' }, async (t) => {
-  const [nfs, smb] = [onFileSystem(0x6969), onFileSystem(0xfe534d42)];
+  const [nfs, smb] = [onFileSystem(t, 0x6969), onFileSystem(t, 0xfe534d42)];
   const directory = join(temporary(t), 'data');
 
   t.match(await cli(t, ['init', '--data-dir', directory], { env: smb }), {

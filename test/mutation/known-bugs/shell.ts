@@ -575,8 +575,8 @@ const worker: readonly Mutant[] = [
     'secret-in-pieces',
     'a secret that a program writes in two pieces stays in its output',
     'src/worker/executors/secret-mask.ts',
-    'hasMore ? this.#findPartialMatch(text, offset) : text.length',
-    'text.length',
+    'hasMore ? this.#findPartialMatch(searched, offset) : searched.length',
+    'searched.length',
     unit('a secret is redacted however the output is chunked'),
   ),
   mutant(

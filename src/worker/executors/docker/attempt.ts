@@ -47,7 +47,12 @@ import { toErrorOutcome } from './exits/error-outcome.js';
 import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.js';
 import { countMachineOomKills } from './exits/oom-kills.js';
 import { withMark } from './exits/stop-marks.js';
-import { findHealthCheck, listExposedPorts, listReportedVolumes, pinImage } from './images/image.js';
+import {
+  findHealthCheck,
+  listExposedPorts,
+  listReportedVolumes,
+  pinImage,
+} from './images/image.js';
 import type { ImageRequest } from './images/origin.js';
 import { ContainerOutput } from './logs/output.js';
 import { checkCreated } from './preflight.js';

@@ -229,7 +229,7 @@ export const METHODS: Readonly<Record<string, MethodRow>> = {
 /** Methods that only read, or that only add something. */
 export const HARMLESS_METHODS = [
   /(^|\.)(get|list|waitFor|submit)\w*$/,
-  /^(run|workflow|scanTasks|logs|stream|explain|events|close)$/,
+  /^(run|workflow|scanTasks|logs|stream|explain|events|close|createTaskId)$/,
   /^(volumes\.(create|backup)|backups\.create|channels\.test)$/,
   /^(managers\.okToStop|tokens\.whoAmI|cluster\.verify)$/,
 ];

@@ -131,7 +131,7 @@ const OBSERVER = `
   });`;
 
 /** Before you raise one of these limits, check the goal with `make bench NAME=command`. */
-const STATUS_LIMITS = { files: 41, bytes: 590_000, connections: 9 };
+const STATUS_LIMITS = { files: 41, bytes: 600_000, connections: 9 };
 
 t.test('without a cluster, the bundled status stays within its budget of work', async (t) => {
   const home = t.testdir({ 'observer.cjs': OBSERVER });

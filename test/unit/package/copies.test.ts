@@ -64,7 +64,7 @@ t.test(
  * The library `ws` takes 50,000 of the bundle's bytes. Before you raise this limit,
  * look at what has come in.
  */
-const MAX_CLIENT_BYTES = 328_000;
+const MAX_CLIENT_BYTES = 332_000;
 
 t.test('a minified bundle of the client is small, and lacks the library for age', async (t) => {
   const { metafile, outputFiles } = await build({

@@ -68,7 +68,7 @@ t.test('.ci/rename-package gives the package a scope', { skip }, async (t) => {
   run('.ci/rename-package @shop/jobs');
 
   t.equal(JSON.parse(read('package.json')).name, '@shop/jobs');
-  t.match(read('README.md'), /from '@shop\/jobs\/agent'.*~\/shop-jobs-[\d.]+\.tgz/s);
+  t.match(read('README.md'), /~\/shop-jobs-[\d.]+\.tgz.*from '@shop\/jobs\/agent'/s);
   t.match(read('docs/guides/django.md'), /node_modules\/@shop\/jobs\/dist\/python shop-jobs\n/);
   t.match(read('python/pyproject.toml'), /^name = "shop-jobs"$/m);
   t.equal(read('src/installer/layout.ts'), layout, "the installer's locks keep their paths");

@@ -5,7 +5,7 @@
 
 import { type Static, Type } from 'typebox';
 import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.js';
-import type { RawOutput } from '../log-frames.js';
+import { MAX_PAGE_BYTES, type RawOutput } from '../log-frames.js';
 import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from './common.js';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
 
@@ -67,9 +67,21 @@ export interface LogRequest extends LogOffset {
   readonly maxBytes?: number;
 }
 
+/** One segment can fill a large page, which has more bytes than the output in a result. */
+const PageSegments = ReadonlyList(Type.Integer({ minimum: 0, maximum: MAX_PAGE_BYTES }), {
+  maxItems: 10_000,
+});
+
 /** `finished` marks the end of the output. Null if the worker has no output of the attempt. */
 export const LogResponseSchema = Type.Union([
-  Closed({ from: Offset, to: Offset, sinceOffset, ...outputFields, finished: Type.Boolean() }),
+  Closed({
+    from: Offset,
+    to: Offset,
+    sinceOffset,
+    ...outputFields,
+    outputSegments: PageSegments,
+    finished: Type.Boolean(),
+  }),
   Type.Null(),
 ]);
 export type LogResponse = (Static<typeof LogResponseSchema> & RawOutput) | null;

@@ -43,6 +43,16 @@ t.test('logs on a cluster', async (t) => {
     t.ok(frame !== null && frame.bytes.length > PAGE_BYTES && written.includes(frame.bytes));
   });
 
+  await t.test('a large page can consist of stderr', async (t) => {
+    await client.submit({ id: 'errors', run: ['sh', '-c', 'cat "$0" >&2', file] });
+    const task = await client.waitFor('errors');
+
+    const url = `${local.addresses[0]}/v1/tasks/errors/log?epoch=${task.epoch}&from=1`;
+    const response = await fetch(url, { headers: wish });
+    const frame = decodeFrame(Buffer.from(await response.arrayBuffer()));
+    t.ok(frame?.bytes.equals(written.subarray(1, 1 + MAX_PAGE_BYTES)));
+  });
+
   await t.test('other readers get usual pages, as does the first page of an attempt', async (t) => {
     for (const response of [await fetchLog(1 << 20), await fetchLog(0, wish)]) {
       const { from, next } = (await response.json()) as LogPage;

@@ -44,6 +44,16 @@ t.test('an older worker responds with a usual page', async (t) => {
   t.strictSame(listLarge(), [true, true]);
 });
 
+t.test('one stream can fill a whole large page', async (t) => {
+  const { requests, socket, ask } = connect();
+  const response = ask();
+  const outputBytes = Buffer.alloc(MAX_PAGE_BYTES);
+  const log = { ...LOG, to: 1 + MAX_PAGE_BYTES, outputSegments: [0, MAX_PAGE_BYTES] };
+
+  t.ok(requests.onFrame(socket, encodeFrame({ responseTo: 1, log }, outputBytes)));
+  t.not(await response, 'silent');
+});
+
 t.test('no reader skips output because a large page is slow', async (t) => {
   const { clock, requests, socket, ask } = connect();
   const responses = Promise.all([ask(), ask()]);

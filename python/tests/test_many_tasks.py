@@ -24,8 +24,11 @@ class FakeManager:
         test.addCleanup(patch.stop)
 
     def _exchange(self, url, call, copy):
-        self.requests.append(call.route)
-        status, response = getattr(self, call.route)(json.loads(call.body))
+        body = json.loads(call.body)
+        # A real manager would hold a poll that adds no wait. Here the client repeats that poll at once.
+        if call.route != "pollWaits" or body["add"]:
+            self.requests.append(call.route)
+        status, response = getattr(self, call.route)(body)
         return status, json.dumps(response).encode()
 
     def _store(self, task):
@@ -130,6 +133,31 @@ class BatchedSubmits(unittest.IsolatedAsyncioTestCase):
         )
         self.assertEqual(self.manager.requests, ["submitTask"] * 4)
 
+    async def test_a_request_does_not_overtake_an_earlier_one_of_its_group(self):
+        store, has_second_moved = self.manager.submitTask, threading.Event()
+        released = self.client._client._session.submits._groups_released
+        wait = released.wait
+
+        def note_and_wait(timeout):
+            has_second_moved.set()
+            return wait(timeout)
+
+        def hold_first(task):
+            if task["id"] == "first":
+                has_second_moved.wait()
+            response = store(task)
+            has_second_moved.set()
+            return response
+
+        released.wait, self.manager.submitTask = note_and_wait, hold_first
+        ids = ["first", "second"]
+        await self.submit_together(*(self.client.submit("a", "x" * 200_000, id=id, group="g") for id in ids))
+        self.assertEqual(self.manager.stored, ids)
+
+    async def test_the_submits_of_one_group_share_requests(self):
+        await self.submit_together(*(self.client.submit("a", group="g") for _ in range(1500)))
+        self.assertEqual(self.manager.requests, ["submitTasks"] * 2)
+
     async def test_closing_the_client_still_sends_what_waits(self):
         tasks, release = await self.queue_up(*(self.client.submit("a") for _ in range(2500)))
         await self.client.close()
@@ -191,6 +219,10 @@ class LoopOfWaits(unittest.TestCase):
 
     def test_a_list_with_the_same_id_drops_its_snapshot(self):
         self.assert_is_read_again_after(lambda id: self.client.submit_many([{"name": "a", "id": id}]))
+
+    def test_a_delete_drops_all_snapshots(self):
+        with mock.patch("quorate.client._client.change_all"):
+            self.assert_is_read_again_after(lambda _: self.client.delete_tasks(state="succeeded"))
 
     def test_large_results_end_the_window(self):
         for id in self.ids[:28]:

@@ -44,8 +44,9 @@ class AsyncQuorateClient:
     """QuorateClient for asyncio, with the same arguments and methods. It works in any event loop.
 
     The client sends up to 16 requests at once, in its own threads. Submits that are waiting to be
-    sent share a request, but each has its own outcome. Waits and streams do not occupy any of those
-    threads. If you cancel a call, the cluster may still carry it out.
+    sent share a request, but each has its own outcome. The submits to one group are stored in the
+    order in which they started. Waits and streams do not occupy any of those threads. If you cancel
+    a call, the cluster may still carry it out.
     """
 
     def __init__(

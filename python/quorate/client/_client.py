@@ -322,7 +322,11 @@ class QuorateClient:
         After any other error, repeat the call to delete the remaining tasks.
         """
         require_booleans(dry_run=dry_run)
-        return change_all(self._session.managers, "deleteTasks", filter, {}, dry_run=dry_run)
+        session = self._session
+        try:
+            return change_all(session.managers, "deleteTasks", filter, {}, dry_run=dry_run)
+        finally:
+            session.waits.forget_all_snapshots()
 
     def signal(self, id: str, name: str, value: Any = None, *, request_id: str | None = None) -> None:
         """Sends JSON or bytes to the `waitForSignal` of a handler that is written in TypeScript.

@@ -55,6 +55,11 @@ class ReadAheadWaits(TaskWaits):
             with self._lock:
                 self._window.pop(id, None)
 
+    def forget_all_snapshots(self) -> None:
+        """Call this after a delete by filter, which does not say which tasks are gone."""
+        with self._lock:
+            self._window = {}
+
     def wait_for(self, id: str) -> Future[Task]:
         """Like `add`, but the future may be done already."""
         if not isinstance(id, str):

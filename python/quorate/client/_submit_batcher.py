@@ -5,6 +5,9 @@ and the others queue up meanwhile. The sender takes as many submits as fit into 
 sender, and then sends its batch. No submit waits for company, so a lone submit is sent at once.
 
 Only one sender takes from the queue at a time. _submit_many.py finds a separate outcome for each task.
+
+Requests can overtake each other, so the tasks of a group are in only one request at a time. Otherwise an
+ordered queue would run them in another order than that of the calls.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ class _Waiting:
     began: float
     submission: Submission | None = None
     is_array: bool = False
+    group: str | None = None
 
 
 _Batch = list[tuple[Submission, "asyncio.Future[Submitted]"]]
@@ -51,6 +55,8 @@ class SubmitBatcher:
         self._queue: deque[_Waiting] = deque()
         self._has_taker = False
         """Whether a sender will still look at the queue."""
+        self._groups_in_flight: set[str] = set()
+        self._groups_released = threading.Condition(self._lock)
 
     def add(self, build_request: Callable[[], dict[str, Any]]) -> asyncio.Future[Submitted]:
         """`build_request` runs in a thread, so that a large input does not block the event loop."""
@@ -65,9 +71,12 @@ class SubmitBatcher:
     def _run_sender(self) -> None:
         is_taker = True
         while is_taker:
-            batch = self._take_batch()
+            batch, groups = self._take_batch()
             is_taker = not self._hand_queue_over()
             self._send(batch)
+            with self._groups_released:
+                self._groups_in_flight -= groups
+                self._groups_released.notify()
 
     def _hand_queue_over(self) -> bool:
         """Returns False if submits are left, and no other sender can start because the client is closed."""
@@ -81,13 +90,22 @@ class SubmitBatcher:
                 return False
             return True
 
-    def _take_batch(self) -> _Batch:
+    def _take_batch(self) -> tuple[_Batch, set[str]]:
+        """Also returns the groups of the batch, which now count as in flight."""
         batch: _Batch = []
+        groups: set[str] = set()
         size = 0
         while self._queue and len(batch) < MAX_TASKS_PER_REQUEST:
             waiting = self._queue.popleft()
             submission = self._prepare(waiting)
             if submission is None:
+                continue
+
+            if waiting.group in self._groups_in_flight:
+                self._queue.appendleft(waiting)
+                if batch:
+                    break
+                self._wait_for_group(waiting.group)
                 continue
 
             # An array fills its batch, because the response waits until all of its elements exist.
@@ -96,7 +114,16 @@ class SubmitBatcher:
                 self._queue.appendleft(waiting)
                 break
             batch.append((submission, waiting.future))
-        return batch
+            if waiting.group:
+                groups.add(waiting.group)
+
+        with self._lock:
+            self._groups_in_flight |= groups
+        return batch, groups
+
+    def _wait_for_group(self, group: str | None) -> None:
+        with self._groups_released:
+            self._groups_released.wait_for(lambda: group not in self._groups_in_flight)
 
     def _prepare(self, waiting: _Waiting) -> Submission | None:
         """Returns None for a submit that was cancelled, or that fails before it is sent."""
@@ -107,6 +134,7 @@ class SubmitBatcher:
             if waiting.submission is None:
                 request = waiting.build_request()
                 waiting.submission, waiting.is_array = prepare(request), "array" in request
+                waiting.group = str(request["group"]) if "group" in request else None
             if isinstance(waiting.submission.outcome, QuorateError):
                 raise waiting.submission.outcome
             self._managers.check_answered_since(waiting.began)

@@ -134,8 +134,8 @@ $(BENCH_PEERS): bench/peers/package.json bench/peers/package-lock.json
 	cd bench/peers && npm ci --no-audit --no-fund --loglevel=error
 	@touch $@
 
-bench: NAME = submit lifecycle latency failover
-bench: BASE = $(if $(filter aged command compare crowd density embedded heap idle lone-call overload payloads restart scenarios steady steps streams waiting width,$(NAME)),baseline)
+bench: NAME = lifecycle latency failover
+bench: BASE = $(if $(filter compare scenarios,$(NAME)),baseline)
 bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from bench/README.md, ARGS='--rounds 3' are its flags, BASE=revision is the build to compare with)
 	$(if $(filter-out $(BENCHES),$(NAME)),@echo 'error: there is no bench "$(NAME)". NAME is one of: $(BENCHES)' >&2; exit 2)
 	$(if $(BASE),bash test/support/build-revision.sh '$(BASE)')

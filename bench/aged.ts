@@ -12,17 +12,10 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.js';
-import {
-  printTable,
-  progress,
-  ratios,
-  series,
-  spread,
-  writeResult,
-} from '../test/support/report.js';
+import { printTable, progress, ratios, series, spread } from '../test/support/report.js';
 import { requireAtMost } from './support/verdict.js';
 
-/** 0.4.0 took 163 MiB with a million finished tasks, and 0.3.0 took 277 MiB. */
+/** A million finished tasks exceed this bound if the agent keeps more of them than their index. */
 const MAX_START_MIB = 220;
 
 const { values } = parseArgs({
@@ -91,6 +84,5 @@ printTable(
     ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
   ]),
 );
-if (values.base !== undefined) writeResult(values.load, { tasks: Number(values.tasks), rows });
 const startMiB = rows.find(({ figure }) => figure === 'after the start, MiB')?.ours.median;
 requireAtMost('MiB after the start', startMiB, MAX_START_MIB);

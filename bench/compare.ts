@@ -5,13 +5,11 @@
  *   node dist/bench/compare.js --base CLONE [--load submit] [--rounds 12] [--warm 4] [--seconds 3]
  *
  * The load `pickup` has two windows in each round and compares times; the others compare rates.
- * `--write` records the ratios in bench/results/, which is meant for a comparison with the baseline.
  */
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.js';
-import { writeResult } from '../test/support/report.js';
 import { type BenchTarget, compare, LOADS, script } from './support/sides.js';
 
 const { values } = parseArgs({
@@ -21,7 +19,6 @@ const { values } = parseArgs({
     rounds: { type: 'string', default: '12' },
     warm: { type: 'string', default: '4' },
     seconds: { type: 'string', default: '3' },
-    write: { type: 'boolean', default: false },
   },
 });
 
@@ -48,10 +45,9 @@ const build = (name: string, root: string): BenchTarget => ({
     return launcher.QuorateProcesses.start({ managers: 3 });
   },
 });
-const ratios = await compare([build('this build', packageRoot()), build('base', base)], {
+await compare([build('this build', packageRoot()), build('base', base)], {
   load,
   rounds: Number(values.rounds),
   warm: Number(values.warm),
   seconds: Number(values.seconds),
 });
-if (values.write) writeResult(`compare-${load}`, { rounds: Number(values.rounds), ratios });

@@ -3,25 +3,16 @@
  * builds that other build. support/crowd/loads.ts describes the loads.
  *
  *   node dist/bench/crowd.js [--base CLONE] [--only flood,callers,fleet] [--rounds 3] [--seconds 15]
- *     [--callers 1000] [--workers 5000] [--warm-tasks 15000] [--manager-cpu 0.25] [--write]
+ *     [--callers 1000] [--workers 5000] [--warm-tasks 15000] [--manager-cpu 0.25]
  *
  * The builds take turns, and each trial has a new cluster. The managers run on one core and the
- * load on another, so the benchmark needs Linux, root and `taskset`. `--write` stores one result
- * for each load.
+ * load on another, so the benchmark needs Linux, root and `taskset`.
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.js';
 import { Remote } from '../test/support/processes.js';
-import {
-  number,
-  printTable,
-  progress,
-  ratios,
-  series,
-  spread,
-  writeResult,
-} from '../test/support/report.js';
+import { number, printTable, progress, ratios, series, spread } from '../test/support/report.js';
 import type { Figures, Trial } from './support/crowd/loads.js';
 
 const { values } = parseArgs({
@@ -34,7 +25,6 @@ const { values } = parseArgs({
     workers: { type: 'string', default: '5000' },
     'warm-tasks': { type: 'string', default: '15000' },
     'manager-cpu': { type: 'string', default: '0.25' },
-    write: { type: 'boolean' },
   },
 });
 const rounds = Number(values.rounds);
@@ -87,5 +77,4 @@ for (const load of values.only.split(',')) {
 
   const rows = Object.keys(ours[0] ?? {}).map((figure) => toRow(figure, ours, theirs));
   printTable(load, ['', 'this build', 'base', 'ratio'], rows);
-  if (values.write) writeResult(`crowd-${load}`, { ...settings, rounds, rows, ours, theirs });
 }

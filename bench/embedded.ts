@@ -2,7 +2,7 @@
  * An application with `startAgent`, beside the same application on BullMQ with one Redis that syncs
  * every write, and beside the build in `--base`. The sides alternate. Memory is that of the
  * application and its Redis. BullMQ keeps 2,000 finished jobs, and Quorate all.
- * `node dist/bench/embedded.js --base CLONE [--rounds 5] [--seconds 1.5] [--node 24] [--only TEXT]`
+ * `node dist/bench/embedded.js [--base CLONE] [--rounds 5] [--seconds 1.5] [--node 24] [--only TEXT]`
  * `--only` runs just the loads whose names contain the text, and records no result.
  */
 import { join, resolve } from 'node:path';
@@ -33,14 +33,17 @@ const { values } = parseArgs({
 });
 const [rounds, seconds] = [Number(values.rounds), Number(values.seconds)];
 const isComplete = values.only === '';
-if (values.base === undefined) throw new Error('give --base, or run make bench NAME=embedded');
 
 const bin =
   values.node === undefined ? resolve(process.execPath, '..') : fetchNode(Number(values.node));
 if (bin === null) throw new Error(`npm could not fetch Node.js ${values.node}`);
 const node = join(bin, 'node');
 
-const BUILDS = [packageRoot(), 'bullmq', resolve(values.base)];
+const BUILDS = [
+  packageRoot(),
+  'bullmq',
+  ...(values.base === undefined ? [] : [resolve(values.base)]),
+];
 const LOADS = {
   'submit to start, ms': { call: 'submit', callers: 1, pauseMs: 50 },
   '`run` a second, one caller': { call: 'run', callers: 1 },
@@ -125,4 +128,4 @@ printTable(
   ['', 'Quorate', 'over BullMQ with its Redis', 'over base'],
   rows.map(({ figure, ...row }) => [figure, ...Object.values(row).map(spread)]),
 );
-if (isComplete) writeResult(`embedded-node${release}`, { rounds, seconds, rows });
+if (isComplete) writeResult('embedded', { rounds, seconds, rows });

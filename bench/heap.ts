@@ -13,7 +13,6 @@ import { revision, taskId } from '../src/model/ids.js';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.js';
 import { liveRecords } from '../test/support/cluster/live-records.js';
 import { importBuilt } from '../test/support/import-built.js';
-import { writeResult } from '../test/support/report.js';
 
 /** The most that a task may take, as a multiple of the other build's figure. */
 const MAX_RATIO = 1.1;
@@ -218,13 +217,10 @@ function compare(name: string) {
       `${name}, ${moment}: ${Math.round(own[moment])} bytes, charged ${Math.round(own.charged)}${beside}${isMissed ? ' MISSED' : ''}`,
     );
   }
-  return { case: name, own, base };
 }
 
 const names = values.cases === 'all' ? Object.keys(CASES) : values.cases.split(',');
 if (!names.every((name) => name in CASES))
   throw new Error(`--cases takes all, or some of ${Object.keys(CASES).join(', ')}`);
-if (values.build === undefined) {
-  const results = names.map(compare);
-  if (values.base !== undefined && tasks === 1_000_000) writeResult('heap', { tasks, results });
-} else console.log(JSON.stringify(await measure(values.build, CASES[values.cases] as Case)));
+if (values.build === undefined) names.forEach(compare);
+else console.log(JSON.stringify(await measure(values.build, CASES[values.cases] as Case)));

@@ -2,21 +2,20 @@
  * A backlog of large inputs on three managers: the peak of their anonymous resident memory while it
  * grows, a follower catches up, a backup is made and all restart. Then some inputs are read back.
  * Exits with 1 if a manager takes more than 512 MiB.
- * `node dist/bench/payload-backlog.js [--gib 5] [--input-kib 16] [--write]`
+ * `node dist/bench/payload-backlog.js [--gib 5] [--input-kib 16]`
  */
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
 import type { ClusterView } from '../src/protocol/schemas/cluster.js';
 import { getAnonymousMiB } from '../test/support/memory.js';
 import { waitFor } from '../test/support/processes.js';
-import { number, printTable, progress, writeResult } from '../test/support/report.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { createInput } from './support/payload.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
 import { requireAtMost } from './support/verdict.js';
 
 const { values } = parseArgs({
   options: {
-    write: { type: 'boolean' },
     gib: { type: 'string', default: '5' },
     'input-kib': { type: 'string', default: '16' },
   },
@@ -126,7 +125,6 @@ try {
     ['', 'seconds', ...IDS.map((id) => `manager ${id}`)],
     phases.map(({ name, seconds, peakMiB }) => [name, number(seconds), ...peakMiB.map(number)]),
   );
-  if (values.write) writeResult('payload-backlog', { tasks, inputBytes, phases });
   requireAtMost('MiB at the peak', Math.max(...phases.flatMap(({ peakMiB }) => peakMiB)), 512);
 } finally {
   await quorate.stop();

@@ -272,7 +272,6 @@ if (values.rabbitmq) {
     writeResult('rabbitmq', { ...settings, results: tabulate(3) });
 } else if (values['slow-syncs']) {
   if (hasAllRates) writeResult('slow-syncs', { ...settings, results: tabulate(3) });
-} else if (hasMeasuredPeer && values.only === '' && values.managers === '3,1') {
-  const [results, oneManager] = sizes.map(tabulate);
-  writeResult('payloads', { ...settings, results, oneManager });
+} else if (hasAllRates && isWanted(PICKUP)) {
+  writeResult('payloads', { ...settings, results: tabulate(3) });
 }

@@ -194,4 +194,4 @@ printTable(
     `${goal}: ${ratio.median >= goal ? 'met' : 'MISSED'}`,
   ]),
 );
-if (values.only === '') writeResult('queues', { ...values, rows });
+if ('pg-boss'.startsWith(values.only)) writeResult('queues', { ...values, rows });

@@ -1,9 +1,9 @@
 /**
  * The pause at a deploy of an application with an embedded agent, which keeps a week of finished
- * tasks. The build in `--base` fills a directory, each build gets a copy, and then the builds take
+ * tasks. With `--base`, that build fills the directory, each build gets a copy, and then the builds take
  * turns to start. `--tasks steps` has the loads with steps, and needs 8 GB of disk. `--tasks plain`
  * has the loads without steps. `--keep` keeps the filled directories for the next run.
- * `node dist/bench/restart.js --base BUILD [--tasks steps] [--rounds 3] [--scale 1] [--keep FOLDER]`
+ * `node dist/bench/restart.js [--base BUILD] [--tasks steps] [--rounds 3] [--scale 1] [--keep FOLDER]`
  */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
@@ -70,8 +70,7 @@ const { values } = parseArgs({
 });
 const suite = SUITES[values.tasks];
 if (suite === undefined) throw new Error('--tasks must be steps or plain');
-if (values.base === undefined) throw new Error('--base must name a build to compare with');
-const base = resolve(values.base);
+const base = values.base === undefined ? null : resolve(values.base);
 const folder = values.keep === undefined ? temporary('restart') : resolve(values.keep);
 mkdirSync(folder, { recursive: true });
 
@@ -109,13 +108,13 @@ async function prepareSides(load: Load, tasks: number): Promise<Side[]> {
     progress(`${load}: filling`);
     const directory = `${filled}.new`;
     rmSync(directory, { recursive: true, force: true });
-    await run({ build: base, directory, load, tasks, mode: 'fill' }, 'deploy');
+    await run({ build: base ?? packageRoot(), directory, load, tasks, mode: 'fill' }, 'deploy');
     renameSync(directory, filled);
   }
 
   const sides = [
     { build: packageRoot(), directory: `${filled}-new` },
-    { build: base, directory: `${filled}-base` },
+    ...(base === null ? [] : [{ build: base, directory: `${filled}-base` }]),
   ];
   // Unlike `cp`, Node.js refuses to copy the socket of the agent's lock.
   for (const { directory } of sides) {
@@ -170,4 +169,4 @@ printTable(
   ['', 'this build', 'base', 'ratio'],
   rows.map(({ figure, ours, base, ratio }) => [figure, ...[ours, base, ratio].map(spread)]),
 );
-if (Number(values.scale) === 1) writeResult(`restart-${values.tasks}`, { rows });
+if (values.tasks === 'plain' && Number(values.scale) === 1) writeResult('restart', { rows });

@@ -1,11 +1,9 @@
 /**
  * A mixed load at a fixed rate on three managers, and their memory. Tasks are kept for ten minutes, so
  * from then on the heap should stay level. Exits with 1 if a task ends wrongly, a process dies, or
- * the states differ at the end. `--write` records the result and the chart of a run of an hour.
- * `node dist/bench/soak.js [--minutes 60] [--write]`
+ * the states differ at the end.
+ * `node dist/bench/soak.js [--minutes 60]`
  */
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
@@ -13,14 +11,12 @@ import { QuorateClient } from '../src/client/index.js';
 import { silentLogger } from '../src/shared/logger.js';
 import { Worker } from '../src/worker/index.js';
 import { getAnonymousMiB } from '../test/support/memory.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { number, printTable, progress, writeResult } from '../test/support/report.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { ACTIVITIES, handlers, prepare } from './support/mixed-load.js';
-import { plotLines } from './support/plot.js';
 import { QuorateProcesses } from './support/quorate.js';
 
 const { values } = parseArgs({
-  options: { minutes: { type: 'string', default: '60' }, write: { type: 'boolean' } },
+  options: { minutes: { type: 'string', default: '60' } },
 });
 const minutes = Number(values.minutes);
 const IDS = [1, 2, 3];
@@ -103,22 +99,6 @@ async function sample({ residentMiB, heapMiB, heapTotalMiB, buffersMiB }: Minute
   }
 }
 
-function drawChart(): string {
-  const line = (name: string, of: 'residentMiB' | 'heapMiB', isLeader: boolean) => ({
-    name,
-    points: history.map((minute, at) => ({
-      x: at + 1,
-      y: Math.max(...minute[of].filter((_, index) => (IDS[index] === minute.leader) === isLeader)),
-    })),
-  });
-  return plotLines({ x: 'minutes', y: 'MiB' }, [
-    line('leader, resident', 'residentMiB', true),
-    line('follower, resident', 'residentMiB', false),
-    line('leader, heap', 'heapMiB', true),
-    line('follower, heap', 'heapMiB', false),
-  ]);
-}
-
 try {
   await quorate.local.startWorker('programs').ready;
   await prepare(client);
@@ -157,12 +137,6 @@ try {
   );
   for (const error of errors.slice(0, 20)) process.stderr.write(`${error}\n`);
   if (errors.length > 0 || verification.outcome !== 'consistent') process.exitCode = 1;
-
-  if (values.write && minutes >= 60) {
-    const activities = Object.fromEntries(begun);
-    writeResult('soak', { activities, errors, states: verification.outcome, history });
-    writeFileSync(join(packageRoot(), 'bench/results/soak.svg'), drawChart());
-  }
 } finally {
   await client.close();
   await quorate.stop();

@@ -83,7 +83,6 @@ async function compareBytes(): Promise<void> {
       goals[name] ?? '',
     ]),
   );
-  writeResult('step-bytes', { sleepMs, rows });
 }
 
 await compareBytes();

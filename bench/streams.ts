@@ -161,8 +161,8 @@ async function measureSleeps({ startLoad, record }: Side): Promise<void> {
   }
 }
 
-/** Prints and stores the figures of two sides. `titles` has the table's title and the sides' names. */
-function report(name: string, [title, ...names]: [string, string, string], own: Side, other: Side) {
+/** Prints the figures of two sides. `titles` has the table's title and the sides' names. */
+function report([title, ...names]: [string, string, string], own: Side, other: Side) {
   const rows = Array.from(own.samples, ([figure, ours]) => {
     const base = other.samples.get(figure);
     return {
@@ -181,7 +181,6 @@ function report(name: string, [title, ...names]: [string, string, string], own: 
       ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
     ]),
   );
-  writeResult(name, { rows });
   return rows;
 }
 
@@ -206,7 +205,8 @@ async function compareWithPolling(): Promise<void> {
   await Promise.all([streams.stop(), polling.stop()]);
 
   const title = 'Streams of 50 chunks a second, on three managers';
-  const rows = report('streams', [title, 'streams', 'polling'], streams, polling);
+  const rows = report([title, 'streams', 'polling'], streams, polling);
+  writeResult('streams', { rows });
   for (const [name, most] of Object.entries(MAX_RATIOS)) {
     const row = rows.find(({ figure }) => figure === name);
     requireAtMost(`the ratio of "${name}"`, row?.ratio?.median, most);
@@ -224,7 +224,7 @@ async function compareWithBase(): Promise<void> {
   }
   await Promise.all([own.stop(), base.stop()]);
 
-  report('chats', ['Streams, replays and sleeps', 'this build', 'base'], own, base);
+  report(['Streams, replays and sleeps', 'this build', 'base'], own, base);
 }
 
 if (values.only !== 'chats') await compareWithPolling();

@@ -2,7 +2,8 @@
  * What waiting tasks cost an embedded agent: how many fit into a small heap, their memory beside
  * BullMQ's Redis, and the CPU to submit and run them. The drains take a quarter of `--tasks`.
  * Exits with 1 if too few tasks fit into the small heap.
- * `node dist/bench/waiting.js [--base BUILD] [--tasks 200000] [--rounds 3] [--parts memory,drain]`
+ * `node dist/bench/waiting.js [--base BUILD] [--tasks 200000] [--rounds 3] [--parts memory,drain]
+ * [--write]`
  */
 import { execFileSync } from 'node:child_process';
 import { createRequire } from 'node:module';
@@ -29,6 +30,7 @@ const { values } = parseArgs({
     tasks: { type: 'string', default: '200000' },
     rounds: { type: 'string', default: '3' },
     parts: { type: 'string' },
+    write: { type: 'boolean' },
   },
 });
 const tasks = Number(values.tasks);
@@ -101,7 +103,7 @@ printTable(
 
 const redis = redisMiB.length === 0 ? null : series(redisMiB);
 if (redis !== null) console.log(`The same in BullMQ, Redis alone: ${spread(redis)} MiB`);
-if (values.parts === undefined) writeResult('waiting', { tasks, rows, redisMiB: redis });
+if (values.write) writeResult('waiting', { tasks, rows, redisMiB: redis });
 
 // A tenth below what docs/operations/sizing.md promises for a heap of this size.
 const MIN_FITTING = { reminders: 108_000, 'sleeping handlers': 29_000 };

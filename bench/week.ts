@@ -18,14 +18,7 @@ import { cpuMs } from '../test/support/cpu-time.js';
 import { getAnonymousMiB } from '../test/support/memory.js';
 import { packageRoot } from '../test/support/package-root.js';
 import { end, freePorts, start, temporary, waitFor } from '../test/support/processes.js';
-import {
-  number,
-  printTable,
-  progress,
-  series,
-  spread,
-  writeResult,
-} from '../test/support/report.js';
+import { number, printTable, progress, series, spread } from '../test/support/report.js';
 import { PacedCluster } from './support/paced-cluster.js';
 import { LOADS, type Load, prepare } from './support/paced-loads.js';
 import { requireAtLeast, requireAtMost } from './support/verdict.js';
@@ -175,7 +168,6 @@ printTable(
   ['', 'this build'],
   rows.map(({ figure, ours }) => [figure, spread(ours)]),
 );
-writeResult('week', { tasks: WEEK_TASKS, paces, rows });
 
 const growths = paces.map(({ bytes }) => Math.max(...bytes) / (bytes[0] as number));
 requireAtMost('the largest size at a slow pace over the fast pace', Math.max(...growths), 2);

@@ -81,6 +81,6 @@ for (const [name, regret] of Object.entries(REGRETS)) {
 
 const sumFailures = (side: 'none' | 'ours'): number =>
   sum(results.map((each) => each[side].needlessFailures));
-// With the breaker of 0.7.0, the default situations have 0.60 of the failures.
+// A breaker that saves less than a third of the failures would not be worth its rules.
 const share = sumFailures('ours') / sumFailures('none');
 requireAtMost('the share of needless failures that remains', share, 2 / 3);

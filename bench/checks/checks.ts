@@ -1,6 +1,5 @@
 import { type ListParts, runProgram, runTests } from '../../test/runner/checks/part.js';
 
-// The programs directly in bench/ also measure tables of bench/README.md.
 export const listParts: ListParts = (size) => [
   {
     name: 'slow-links',
@@ -152,7 +151,7 @@ export const listParts: ListParts = (size) => [
         what: 'With gigabytes of pending inputs, no manager takes more than 512 MiB.',
         guards: ['storage/leveldb', 'src/manager/replica'],
         // This member has found a fault at 5 GiB, so it has no smaller size.
-        command: ['node', 'dist/bench/payload-backlog.js', '--gib', '5', '--write'],
+        command: ['node', 'dist/bench/payload-backlog.js', '--gib', '5'],
       },
     ],
   },
@@ -165,13 +164,13 @@ export const listParts: ListParts = (size) => [
       'src/manager/leadership/nodes/liveness.ts',
       'src/worker/connection',
     ],
-    command: ['node', 'dist/bench/fleet.js', '--write'],
+    command: ['node', 'dist/bench/fleet.js'],
   },
   {
     name: 'soak',
     what: 'An hour of mixed load ends no task wrongly, and leaves the managers equal.',
     tier: 'rotation',
     guards: ['src/manager/manager.ts', 'src/manager/heap-growth.ts', 'src/manager/heap-trim.ts'],
-    command: ['node', 'dist/bench/soak.js', '--write'],
+    command: ['node', 'dist/bench/soak.js'],
   },
 ];

@@ -12,7 +12,7 @@ import { cpuMs } from '../../test/support/cpu-time.js';
 import { LocalCluster } from '../../test/support/local-cluster.js';
 import { packageRoot } from '../../test/support/package-root.js';
 import { temporary, waitFor } from '../../test/support/processes.js';
-import { printTable, ratios, series, spread, writeResult } from '../../test/support/report.js';
+import { printTable, ratios, series, spread } from '../../test/support/report.js';
 import { requireAtLeast, requireAtMost } from '../support/verdict.js';
 
 const { values } = parseArgs({
@@ -87,8 +87,8 @@ printTable(
   ['', 'healthy instances', 'CPU ms/s', 'over base'],
   rows.map(({ name, ...figures }) => [name, ...Object.values(figures).map(spread)]),
 );
-if (base !== own) writeResult('health-checks', { instances, seconds, rounds, rows });
 
 requireAtLeast('healthy instances', Math.min(...own.healthy), instances);
-// 0.7.0 took 1.6 ms a second for each container, and 0.6.0 took 59.
+// dockerode formats its HTTP agent, with all its sockets, at every call. If those sockets are
+// visible to it, each call gets slower with each open connection, and the checks time out.
 requireAtMost('CPU ms a second for a container', series(own.cpu).median / instances, 8);

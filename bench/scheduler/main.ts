@@ -7,11 +7,11 @@
  * It compares with another build or, without --base, with `placement: 'spread'`. Only a full run
  * writes the result file and the chart.
  */
-import { existsSync, writeFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../../test/support/package-root.js';
-import { number, printTable, progress, series, writeResult } from '../../test/support/report.js';
+import { number, printTable, progress, series } from '../../test/support/report.js';
 import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.js';
 import { createBacklog, measureMs, runUnrelated } from '../../test/support/scheduler/cost.js';
 import {
@@ -22,7 +22,6 @@ import {
   replayArrivals,
 } from '../../test/support/scheduler/replay.js';
 import { seededRandom } from '../../test/support/seeded-random.js';
-import { drawChart, type Panel } from './chart.js';
 import { replayEasy, withTimeouts } from './easy.js';
 import { measureSubmits } from './processes.js';
 import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.js';
@@ -56,7 +55,6 @@ const sides = [
   () => new ReplayCluster(base ?? ours, base === null ? { placement: 'spread' } : {}),
 ];
 const rows: string[][] = [];
-const panels: Panel[] = [];
 
 function benchFill(): void {
   const seeds = Array.from({ length: Number(values.seeds) }, (_, i) => i + 1);
@@ -70,14 +68,6 @@ function benchFill(): void {
     addRow('allocated when the first 8-GPU task fails', (r) => r.allocatedAtFirstFailure);
     addRow('allocated at 100 % demand', (r) => r.allocated[100]);
     addRow('on empty nodes at 50 % demand', (r) => r.onEmptyNodes[50]);
-    const curve = list === 'default' ? 'onEmptyNodes' : 'allocated';
-    panels.push({
-      title: `GPUs ${curve === 'allocated' ? curve : 'on empty nodes'}: ${list}`,
-      lines: names.map((name, side) => ({
-        name,
-        values: Array.from({ length: 130 }, (_, i) => means((r) => r[curve][i])[side] as number),
-      })),
-    });
   }
 }
 
@@ -212,8 +202,3 @@ const parts = {
 for (const [name, run] of Object.entries(parts))
   if (values.only?.includes(name) ?? true) await run();
 printTable('The scheduler on production traces', ['', ...names], rows);
-if (values.only === undefined) {
-  writeResult('scheduler', { seeds: Number(values.seeds), columns: names, rows });
-  writeFileSync(join(packageRoot(), 'docs/images/packing.svg'), drawChart(panels));
-  process.stdout.write('written: docs/images/packing.svg\n');
-}

@@ -10,13 +10,7 @@ export const peersInstalled = (): boolean =>
 
 /** Null where `make bench` did not install the peers' packages. */
 export function peer<Request, Reply>(
-  script:
-    | 'bullmq.mjs'
-    | 'dbos.mjs'
-    | 'etcd-grpc.mjs'
-    | 'pg-boss.mjs'
-    | 'rabbitmq.mjs'
-    | 'restate.mjs',
+  script: 'bullmq.mjs' | 'dbos.mjs' | 'pg-boss.mjs' | 'rabbitmq.mjs' | 'restate.mjs',
 ): Remote<Request, Reply> | null {
   if (!peersInstalled()) return null;
   return new Remote<Request, Reply>(process.execPath, [join(folder, script)], folder);

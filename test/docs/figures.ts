@@ -1,297 +1,248 @@
-/** The tables of bench/README.md and test/README.md, one for each recorded result. */
-
-import { number, type Series, spread } from '../support/report.js';
-import { LOADS } from '../support/step-loads.js';
+/** The tables of bench/README.md. Each row takes one figure from a recorded result. */
+import { number, ratios, type Series, spread } from '../support/report.js';
 import { formatTable } from './generated.js';
-import {
-  type DensityFigure,
-  isRecorded,
-  type Result,
-  type ResultName,
-  readResult,
-  type SoakFigure,
-  shortRevision,
-} from './results.js';
+import { listResults, type ResultName, readResult } from './results.js';
 
-const row = (name: string, ...figures: (Series | undefined)[]): string[] => [
-  name,
-  ...figures.map((each) => (each === undefined || each.median === null ? '' : spread(each))),
-];
-const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
-const count = (value: number): string => value.toLocaleString('en-US');
+/** The cells of a row, apart from its label. */
+interface Figure {
+  readonly source: ResultName;
+  readonly cells: readonly string[];
+}
 
-const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>): string[][] => [
-  [`Node.js ${release}`, 'Quorate', 'over BullMQ with its Redis', 'over `baseline`'],
-  ...rows.map((measured) =>
-    row(measured.figure, measured.quorate, measured.overBullmq, measured.overBase),
-  ),
-];
+type Row = readonly [label: string, figure: Figure];
 
-const tabulateRates = (
-  title: string,
-  peer: string,
-  { results }: Result<'slow-syncs'>,
-): string[][] => [
-  [title, 'three managers', peer, 'ratio'],
-  ...results.flatMap(({ row: name, cells }) =>
-    /^(tasks|run)\/s/.test(name) ? [row(name, cells[0], cells[2], cells[3])] : [],
-  ),
-];
+function find<Item>(items: readonly Item[], key: keyof Item, value: unknown): Item {
+  const found = items.find((item) => item[key] === value);
+  if (found === undefined) throw new Error(`no result has the row "${value}"`);
+  return found;
+}
 
-const tabulateCrowd = ({ rows }: Result<'crowd-flood'>): string[][] => [
-  ['', 'this build', 'base', 'ratio'],
-  ...rows,
-];
+function compare(source: ResultName, ours?: Series, theirs?: Series, ratio?: Series): Figure {
+  if (!ours || !theirs || !ratio) throw new Error(`a figure is missing from ${source}.json`);
+  return { source, cells: [number(ours.median), number(theirs.median), spread(ratio)] };
+}
 
-const DENSITY_FIGURES: readonly [DensityFigure, string][] = [
-  ['restCpuMsPerSecond', 'at rest, CPU milliseconds a second'],
-  ['restMemoryMiB', 'at rest, MiB'],
-  ['restartCpuSeconds', 'a restart of the worker, CPU seconds'],
-  ['deployCpuSeconds', 'the deploy, CPU seconds'],
-];
+function lifecycle(name: string): Figure {
+  const row = readResult('lifecycle').results[name];
+  return compare('lifecycle', row?.quorate, row?.bullmq, row?.ratio);
+}
 
-/** The first row is the header. */
-const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[][] } = {
-  submit: ({ results }) => [
-    ['submits a second', 'Quorate', 'peer', 'ratio'],
-    ...Object.entries(results).flatMap(([name, systems]) =>
-      Object.entries(systems).flatMap(([peer, { rate, quorateOver }]) =>
-        quorateOver === null
-          ? []
-          : [row(`${name}; ${peer}`, systems['quorate']?.rate, rate, quorateOver)],
-      ),
-    ),
-  ],
-  lifecycle: ({ results }) => [
-    [
-      'tasks a second',
-      'Quorate',
-      'BullMQ',
-      'ratio',
-      'over BullMQ with two replicas',
-      'over `baseline`',
+function latency(percentile: 'p50Ms' | 'p99Ms'): Figure {
+  const row = readResult('latency').results['300 tasks a second'];
+  return compare(
+    'latency',
+    row?.quorate[percentile],
+    row?.bullmq[percentile],
+    row?.ratio[percentile],
+  );
+}
+
+function payload(source: 'payloads' | 'slow-syncs' | 'rabbitmq', name: string): Figure {
+  const [ours, , theirs, ratio] = find(readResult(source).results, 'row', name).cells;
+  return compare(source, ours, theirs, ratio);
+}
+
+function embedded(name: string): Figure {
+  const { quorate, overBullmq } = find(readResult('embedded').rows, 'figure', name);
+  return compare('embedded', quorate, ratios(quorate.samples, overBullmq.samples), overBullmq);
+}
+
+function workflow(shape: string): Figure {
+  const { quorate, bullmq, ratio } = find(readResult('workflows').rows, 'shape', shape);
+  return compare('workflows', quorate, bullmq, ratio);
+}
+
+function everyday(title: string): Figure {
+  const { ms, yardstickMs, overYardstick } = find(readResult('width').rows, 'title', title);
+  return compare('width', ms, yardstickMs, overYardstick);
+}
+
+function restate(name: string): Figure {
+  const row = find(readResult('restate').rows, 'name', name);
+  return compare('restate', row.quorate, row.restate, row.ratio);
+}
+
+function pgBoss(workers: string): Figure {
+  const row = find(readResult('queues').rows, 'name', `1000 groups, ${workers} / pg-boss`);
+  return compare('queues', row.measured, row.reference, row.ratio);
+}
+
+function own(source: 'waiting' | 'restart' | 'streams', name: string): Figure {
+  return { source, cells: [number(find(readResult(source).rows, 'figure', name).ours.median)] };
+}
+
+function idle(managers: number): Figure {
+  const { cpuMsPerSecond } = find(readResult('idle').results, 'managers', managers);
+  return { source: 'idle', cells: [number(cpuMsPerSecond.reduce((a, b) => a + b) / 10)] };
+}
+
+function fleet(what: string): Figure {
+  const [, measured] = find(readResult('fleet').rows, 0, `10000 idle workers: ${what}`);
+  return { source: 'fleet', cells: [measured] };
+}
+
+const celery = readResult('python').rows[0];
+const dbos = find(readResult('steps').rows, 'managers', 3);
+const nomad = find(readResult('nomad').rows, 'shape', 'a job for each program');
+const failover = readResult('failover');
+
+const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
+  'bullmq-rates': {
+    header: ['tasks a second', 'Quorate', 'BullMQ', 'ratio'],
+    rows: [
+      ['50 workers, submits in arrays of 100', lifecycle('50 workers, 10 slots, arrays of 100')],
+      ['50 workers, single submits', lifecycle('50 workers, 10 slots, single adds')],
+      ['a backlog on one worker with one slot', lifecycle('one slot, a backlog of empty handlers')],
+      ['run, 64 callers', payload('payloads', 'run/s, 64 callers')],
+      ['run, one caller', payload('payloads', 'run/s, one caller')],
+      ['inputs of 2 KiB', payload('payloads', 'tasks/s, 2 KiB')],
+      ['inputs of 128 KiB', payload('payloads', 'tasks/s, 128 KiB')],
+      ['a fan-in of 10,000 tasks', workflow('fanIn')],
+      ['a chain of 150 tasks', workflow('chain')],
+      ['run, 64 callers, syncs 2 ms slower', payload('slow-syncs', 'run/s, 64 callers')],
+      ['run, one caller, syncs 2 ms slower', payload('slow-syncs', 'run/s, one caller')],
+      ['embedded agent: run, 64 callers', embedded('`run` a second, 64 callers')],
+      ['embedded agent: run, one caller', embedded('`run` a second, one caller')],
     ],
-    ...Object.entries(results).map(([name, measured]) =>
-      row(
-        name,
-        measured.quorate,
-        measured.bullmq,
-        measured.ratio,
-        measured.replicatedRatio ?? undefined,
-        measured.baseRatio ?? undefined,
-      ),
-    ),
-  ],
-  'compare-programs': ({ ratios }) => [
-    ['programs a second', 'this build over `baseline`'],
-    ...Object.entries(ratios).map(([name, ratio]) => row(name, ratio)),
-  ],
-  latency: ({ results }) => [
-    ['milliseconds', 'Quorate', 'BullMQ', 'ratio', 'over `baseline`'],
-    ...Object.entries(results).flatMap(([name, { quorate, bullmq, ratio, baseRatio }]) => [
-      row(
-        `${name}, median`,
-        quorate.p50Ms,
-        bullmq.p50Ms,
-        ratio.p50Ms,
-        baseRatio.p50Ms ?? undefined,
-      ),
-      row(
-        `${name}, 99th percentile`,
-        quorate.p99Ms,
-        bullmq.p99Ms,
-        ratio.p99Ms,
-        baseRatio.p99Ms ?? undefined,
-      ),
-    ]),
-  ],
-  payloads: ({ results, oneManager }) => [
-    ['', 'three managers', 'BullMQ', 'ratio', 'ratio with TLS', 'ratio with one manager'],
-    ...results.flatMap(({ row: name, cells }, at) =>
-      /^(tasks|run)\/s|^submit/.test(name)
-        ? [row(name, cells[0], cells[2], cells[3], cells[4], oneManager[at]?.cells[3])]
-        : [],
-    ),
-  ],
-  'slow-syncs': (result) => tabulateRates('2 ms more for a sync', 'BullMQ', result),
-  rabbitmq: (result) => tabulateRates('three copies each', 'RabbitMQ', result),
-  'embedded-node20': (result) => tabulateEmbedded(20, result),
-  'embedded-node24': (result) => tabulateEmbedded(24, result),
-  aged: ({ rows }) => [
-    ['', 'this build', '`baseline`', 'ratio'],
-    ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
-  ],
-  'steady-node24': (result) => TABLES.aged(result),
-  week: ({ rows }) => [['', 'this build'], ...rows.map(({ figure, ours }) => row(figure, ours))],
-  chats: (result) => TABLES.aged(result),
-  lists: (result) => TABLES.aged(result),
-  'restart-steps': (result) => TABLES.aged(result),
-  'restart-plain': (result) => TABLES.aged(result),
-  streams: ({ rows }) => [
-    ['', 'streams', 'polling on `baseline`', 'ratio'],
-    ...rows.map(({ figure, ours, base, ratio }) =>
-      row(figure, ours, base ?? undefined, ratio ?? undefined),
-    ),
-  ],
-  waiting: (result) => [
-    ...TABLES.aged(result),
-    [`for comparison, BullMQ's Redis: ${number(result.redisMiB.median)} MiB`, '', '', ''],
-  ],
-  queues: ({ rows }) => [
-    ['tasks a second: measured / reference', 'measured', 'reference', 'ratio'],
-    ...rows.map(({ name, measured, reference, ratio }) => row(name, measured, reference, ratio)),
-  ],
-  workflows: ({ rows }) => [
-    ['tasks a second', 'Quorate', 'BullMQ', 'ratio'],
-    ...rows.map(({ shape, tasks, quorate, bullmq, ratio }) =>
-      row(`${shape === 'fanIn' ? 'fan-in' : shape} of ${count(tasks)}`, quorate, bullmq, ratio),
-    ),
-  ],
-  'step-bytes': ({ rows }) => [
-    ['KiB written', 'to the disk', '`baseline`', 'to files and sockets', '`baseline`'],
-    ...rows.map(({ name, quorate, base }) => [
-      LOADS[name],
-      ...[quorate.disk, base.disk, quorate.calls, base.calls].map((bytes) =>
-        count(Math.round(bytes / 1024)),
-      ),
-    ]),
-  ],
-  steps: ({ rows }) => [
-    ['steps a second', 'Quorate', 'DBOS', 'ratio'],
-    ...rows.map((measured) =>
-      row(`managers: ${measured.managers}`, measured.quorate, measured.dbos, measured.ratio),
-    ),
-  ],
-  restate: ({ version, rows }) => [
-    ['milliseconds', 'Quorate', `Restate ${version}`, 'ratio'],
-    ...rows.map(({ name, quorate, restate, ratio }) => row(name, quorate, restate, ratio)),
-  ],
-  nomad: ({ rows }) => [
-    ['programs a second', 'Quorate', 'Nomad', 'ratio'],
-    ...rows.map(({ shape, quorate, nomad, ratio }) => row(shape, quorate, nomad, ratio)),
-  ],
-  python: ({ version, rows }) => [
-    ['tasks a second', 'Quorate', `Celery ${version}`, 'ratio'],
-    ...rows.map(({ quorate, celery, ratio }) => row('four processes', quorate, celery, ratio)),
-  ],
-  'python-batches': ({ version, size, rows }) => [
-    [`tasks a second, scikit-learn ${version}`, `batches of ${size}`, 'no batches', 'ratio'],
-    ...rows.map(({ model, batched, single, ratio }) => row(model, batched, single, ratio)),
-  ],
-  failover: ({ kills, quorate, etcd, ratio }) => [
-    ['milliseconds', 'Quorate', 'etcd', 'ratio'],
-    row(`${kills} kills`, quorate, etcd, ratio),
-  ],
-  'volume-backups': ({ mib, files, workerPeak, restoreSeconds, ...times }) => [
-    [`${count(mib)} MiB in ${count(files)} files`, 'Quorate', 'the pipe', 'ratio'],
-    row('a backup, seconds', times.seconds, times.pipeSeconds, times.overPipe),
-    ['a restore, seconds', number(restoreSeconds), '', ''],
-    ["the worker's peak before the first backup, MiB", number(workerPeak.idleMiB), '', ''],
-    ["the worker's peak after the backups, MiB", number(workerPeak.backupMiB), '', ''],
-    ["the worker's peak after the restore, MiB", number(workerPeak.restoreMiB), '', ''],
-  ],
-  idle: ({ results }) => [
-    ['', 'managers', 'workers', 'CPU milliseconds a second'],
-    ...results.map(({ name, managers, workers, cpuMsPerSecond }) => [
-      name,
-      String(managers),
-      String(workers),
-      number(sum(cpuMsPerSecond)),
-    ]),
-  ],
-  'health-checks': ({ rows }) => [
-    ['', 'healthy instances', 'CPU milliseconds a second', 'over `baseline`'],
-    ...rows.map(({ name, healthy, cpuMsPerSecond, overBase }) => [
-      name,
-      ...[healthy, cpuMsPerSecond, overBase].map(spread),
-    ]),
-  ],
-  density: ({ rows }) => [
-    ['', ...rows.map(({ name }) => name), 'this build over `baseline`'],
-    ...DENSITY_FIGURES.map(([figure, name]) =>
-      row(name, ...rows.map((side) => side[figure]?.own), rows[0]?.[figure]?.overBase),
-    ),
-  ],
-  'density-growth': ({ sides, real, virtual }) => [
-    ['CPU milliseconds a second', ...sides],
-    ...real.map((measured) => [
-      `${measured.containers} containers`,
-      ...measured.cpuMsPerSecond.map(number),
-    ]),
-    ...virtual.map(({ services, cpuMsPerSecond }) => [
-      `${count(services)} services in virtual time`,
-      ...sides.map((_, at) => cpuMsPerSecond.map(number)[at] ?? ''),
-    ]),
-  ],
-  heap: ({ results }) => [
-    ['bytes for a pending task', 'this build', '`baseline`', 'ratio', 'charged by the state limit'],
-    ...results.map(({ case: name, own, base }) => [
-      name,
-      ...[own.submitted, base.submitted, own.submitted / base.submitted, own.charged].map(number),
-    ]),
-  ],
-  'payload-backlog': ({ phases }) => [
-    ['phase', 'peak of each manager, MiB'],
-    ...phases.map(({ name, peakMiB }) => [name, peakMiB.map(number).join(', ')]),
-  ],
-  soak: ({ history, errors, states }) => [
-    [
-      'minutes',
-      'resident, at most',
-      'heap in use, at least',
-      'heap taken, at most',
-      'buffers, at most',
+  },
+  'bullmq-costs': {
+    header: ['less is better', 'Quorate', 'BullMQ', 'ratio'],
+    rows: [
+      ['from submit to start at 300 tasks a second, ms', latency('p50Ms')],
+      ['the same, 99th percentile', latency('p99Ms')],
+      [
+        "from submit to start in the managers' first minute, ms",
+        payload('payloads', "submit to start in the managers' first minute, ms"),
+      ],
+      ['embedded agent: time to start up, ms', embedded('start to the first result, ms')],
+      ['embedded agent: memory at rest, MiB', embedded('memory at rest, MiB')],
     ],
-    ...Array.from({ length: Math.floor(history.length / 10) }, (_, at) => {
-      const minutes = history.slice(10 * at, 10 * at + 10);
-      const list = (figure: SoakFigure, pick: typeof Math.max): string =>
-        [0, 1, 2]
-          .map((id) => number(pick(...minutes.map((minute) => minute[figure][id] ?? 0))))
-          .join(', ');
-      return [
-        `${10 * at + 1} to ${10 * at + 10}`,
-        list('residentMiB', Math.max),
-        list('heapMiB', Math.min),
-        list('heapTotalMiB', Math.max),
-        list('buffersMiB', Math.max),
-      ];
-    }),
-    ['at the end', `${errors.length} errors`, `the states are ${states}`, '', ''],
-  ],
-  overload: ({ curves }) => [
-    ['tasks a second', 'offered', 'accepted', 'completed', 'elections', 'nodes lost'],
-    ...curves.flatMap(({ name, points }) =>
-      points.map(({ offered, accepted, completed, elections, nodesLost }) => [
-        name,
-        ...[offered, accepted, completed].map(number),
-        ...[elections, nodesLost].map(count),
-      ]),
-    ),
-  ],
-  fleet: ({ rows }) => [['', 'measured'], ...rows.map(([what, measured]) => [what, measured])],
-  'crowd-flood': tabulateCrowd,
-  'crowd-callers': tabulateCrowd,
-  'crowd-fleet': tabulateCrowd,
-  scheduler: ({ columns, rows }) => [['', ...columns], ...rows],
+  },
+  everyday: {
+    header: ['milliseconds, with one manager', 'Quorate', 'BullMQ', 'ratio'],
+    rows: [
+      ['submit 100,000 tasks from a file', everyday('submit: 100000 tasks, quorate submit --file')],
+      ['5,000 submits at once from async Python', everyday('submit: 5000 at once, async Python')],
+      ['list 30,000 tasks', everyday('read: list 30000 tasks, SDK')],
+      ['get 2,000 tasks, one after another', everyday('read: 2000 getTask in turn, SDK')],
+      ['retry 5,000 failed tasks', everyday('bulk: retry 5000, SDK')],
+      ['delete 5,000 tasks with the command', everyday('bulk: delete 5000, command')],
+      ['read 100 MB of logs with the command', everyday('logs: read 100 MB, quorate logs')],
+    ],
+  },
+  'other-rates': {
+    header: ['more is better', 'Quorate', 'other', 'ratio'],
+    rows: [
+      ['RabbitMQ: runs a second, 64 callers', payload('rabbitmq', 'run/s, 64 callers')],
+      ['RabbitMQ: runs a second, one caller', payload('rabbitmq', 'run/s, one caller')],
+      ['RabbitMQ: tasks of 2 KiB a second', payload('rabbitmq', 'tasks/s, 2 KiB')],
+      ['RabbitMQ: tasks of 128 KiB a second', payload('rabbitmq', 'tasks/s, 128 KiB')],
+      ['pg-boss: tasks a second in 1,000 limited groups, 50 small workers', pgBoss('50 x 10')],
+      ['pg-boss: the same with 5 large workers', pgBoss('5 x 100')],
+      [
+        'Celery: Python tasks a second, beside an embedded agent',
+        compare('python', celery?.quorate, celery?.celery, celery?.ratio),
+      ],
+      [
+        'DBOS: steps a second, 64 tasks at once',
+        compare('steps', dbos.quorate, dbos.dbos, dbos.ratio),
+      ],
+      ['Nomad: short programs a second', compare('nomad', nomad.quorate, nomad.nomad, nomad.ratio)],
+    ],
+  },
+  'other-times': {
+    header: ['milliseconds', 'Quorate', 'other', 'ratio'],
+    rows: [
+      ['Restate: a step', restate('a step, in runs of 10')],
+      ['Restate: a step, in 64 runs at once', restate('a step, in 64 runs at once')],
+      ['Restate: a step with `undo`', restate('a step with `undo`, in runs of 10')],
+      ['Restate: a child, with 1,000 at once', restate('a child, with 1,000 at once')],
+      ['Restate: a child, one after another', restate('a child, one after another')],
+      ['Restate: a signal after 1,000 steps', restate('a signal after 1,000 steps')],
+      ['Restate: a step and a short sleep', restate('a step and a sleep of 1 ms')],
+      ['Restate: the same after 5,000 steps', restate('a step and a sleep after 5,000 steps')],
+      [
+        "etcd: no writes after the leader's process is killed",
+        compare('failover', failover.quorate, failover.etcd, failover.ratio),
+      ],
+    ],
+  },
+  sizes: {
+    header: ['situation', 'figure'],
+    rows: [
+      ['an agent at rest, % of a core', idle(1)],
+      ['three managers and two workers at rest, % of a core', idle(3)],
+      [
+        'waiting tasks of 1 KiB that fit into a heap of 256 MiB',
+        own('waiting', 'reminders in a heap of 256 MiB'),
+      ],
+      [
+        'sleeping handlers that fit into that heap',
+        own('waiting', 'sleeping handlers in a heap of 256 MiB'),
+      ],
+      [
+        'an agent starts with 600,000 finished tasks: ms until its first result',
+        own('restart', 'small, deploy: until the first result, ms'),
+      ],
+      [
+        'the memory of that agent at rest, MiB',
+        own('restart', 'small, deploy: MiB of memory at rest'),
+      ],
+      [
+        '500 streams of 50 chunks a second: median delay, ms',
+        own('streams', '500 streams: median delay, ms'),
+      ],
+      [
+        'other tasks a second beside those streams',
+        own('streams', '500 streams: other tasks a second, 32 callers'),
+      ],
+      ['the same without streams', own('streams', 'no streams: other tasks a second, 32 callers')],
+      ["10,000 idle workers: the leader's share of a core", fleet('the leader at rest, of a core')],
+      [
+        "seconds until those workers are back after the leader's death",
+        fleet("seconds until all work again after the leader's death"),
+      ],
+    ],
+  },
 };
 
-export const FIGURE_NAMES: readonly ResultName[] = (Object.keys(TABLES) as ResultName[]).sort();
+export const SHOWN_RESULTS: readonly ResultName[] = [
+  ...new Set(Object.values(TABLES).flatMap(({ rows }) => rows.map(([, { source }]) => source))),
+].sort();
 
-/**
- * Returns a table, and a line that says where the table comes from. The words `this build` and
- * `baseline` are replaced by the numbers of the releases, because their meaning changes with each release.
- */
-export function renderFigures<Name extends ResultName>(name: Name, resultsPath: string): string {
-  if (!isRecorded(name)) return 'We have not recorded this measurement yet.';
-
-  const result = readResult(name);
-  const { release, baseRelease } = result;
-  const nameReleases = (cell: string): string =>
-    cell.replace('this build', release).replace(/`baseline`|^base$/, baseRelease ?? 'the base');
-  const [header = [], ...rows] = TABLES[name](result).map((cells) => cells.map(nameReleases));
-
-  const beside = baseRelease === undefined ? '' : `, beside ${baseRelease}`;
-  const link = `[${name}.json](${resultsPath}/${name}.json)`;
-  const source = `Measured on ${release}${beside} (revision ${shortRevision(result)}, ${result.at.slice(0, 10)}, ${link}).`;
-  return `${formatTable(header, rows)}\n\n${source}`;
+function describeMachine(): string {
+  const results = listResults().map(readResult);
+  const listDistinct = (texts: string[]): string => [...new Set(texts)].join(' and ');
+  const releases = listDistinct(results.map(({ release }) => release));
+  const machines = listDistinct(
+    results.map(({ machine }) => `${machine.cores} cores (${machine.cpu})`),
+  );
+  return `We measured Quorate ${releases} on a virtual machine with ${machines}.`;
 }
+
+function tabulateCommands(): string {
+  const rows = listResults().map((name) => {
+    const { command, machine } = readResult(name);
+    return [name, `\`${command}\``, `${Number.parseInt(machine.node.slice(1), 10)}`];
+  });
+  return formatTable(['result', 'command', 'Node.js'], rows);
+}
+
+/** Returns the text that belongs between the page's markers with this name. */
+export function renderSection(name: string): string {
+  if (name === 'machine') return describeMachine();
+  if (name === 'commands') return tabulateCommands();
+
+  const table = TABLES[name];
+  if (table === undefined) throw new Error(`there is no table "${name}"`);
+  return formatTable(
+    [...table.header, 'result'],
+    table.rows.map(([label, { source, cells }]) => [
+      label,
+      ...cells,
+      `[${source}](results/${source}.json)`,
+    ]),
+  );
+}
+
+export const SECTION_NAMES: readonly string[] = ['machine', ...Object.keys(TABLES), 'commands'];

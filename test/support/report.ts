@@ -5,8 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { cpus, loadavg } from 'node:os';
-import { join } from 'node:path';
-import { parseArgs } from 'node:util';
+import { basename, join } from 'node:path';
 import Table from 'cli-table3';
 import { packageRoot } from './package-root.js';
 import { cpuTimes, stolenShare } from './stolen.js';
@@ -69,16 +68,12 @@ export function printTable(
   process.stdout.write(`\n${title}\n${table.toString()}\n`);
 }
 
-const readRelease = (build: string): string =>
-  JSON.parse(readFileSync(join(build, 'package.json'), 'utf8')).version;
-
-/** The release of this build, and of the build that the benchmark's flag `--base` names. */
-function readReleases() {
-  const { base } = parseArgs({ options: { base: { type: 'string' } }, strict: false }).values;
-  return {
-    release: readRelease(packageRoot()),
-    ...(typeof base === 'string' && { baseRelease: readRelease(base) }),
-  };
+/** The command that repeats this run. It leaves out the base, because no page shows another build. */
+function describeCommand(): string {
+  const [program = '', ...args] = process.argv.slice(1);
+  const flags = args.filter((arg, at) => arg !== '--base' && args[at - 1] !== '--base');
+  const command = `make bench NAME=${basename(program, '.js')}`;
+  return flags.length === 0 ? command : `${command} ARGS='${flags.join(' ')}'`;
 }
 
 export function writeResult(name: string, result: object): void {
@@ -93,10 +88,16 @@ export function writeResult(name: string, result: object): void {
     stolenShare: stolen,
   };
 
-  writeFileSync(
-    join(folder, `${name}.json`),
-    `${JSON.stringify({ name, at: new Date().toISOString(), revision, ...readReleases(), machine, ...result }, null, 2)}\n`,
-  );
+  const release = JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8')).version;
+  const origin = {
+    name,
+    at: new Date().toISOString(),
+    revision,
+    release,
+    command: describeCommand(),
+  };
+  const text = JSON.stringify({ ...origin, machine, ...result }, null, 2);
+  writeFileSync(join(folder, `${name}.json`), `${text}\n`);
   process.stdout.write(`written: bench/results/${name}.json\n`);
   if (stolen !== null && stolen >= 0.01)
     process.stdout.write(

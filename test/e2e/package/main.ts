@@ -13,7 +13,7 @@ import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
  * is the subject of lock.test.ts.
  */
 
-/** The size of 0.11.0, rounded up. Before you raise this limit, look at what has come in. */
+/** A user installs all of this. Before you raise this limit, look at what has come in. */
 const MAX_INSTALLED_MIB = 49;
 
 interface Ended {

@@ -61,8 +61,8 @@ slow.test('a single replica whose jobs throw after 20 s is rolled back', async (
 });
 
 /*
- * Worse than 0.11.0, which rolled this release back after 80 s. Only half of the jobs reach the new
- * version, so a minute passes without a strike. A wait of 90 or 120 s has the same result.
+ * This is a limit of probation. Only half of the jobs reach the new version, so a minute passes
+ * without a strike. A wait of 90 or 120 s has the same result.
  */
 slow.test('with a job every 20 s, a broken version is deployed with a warning', async (t) => {
   const fleet = await openFleet(t, MAILERS, { service: { update: { minHealthyTime: 12_000 } } });

@@ -77,7 +77,7 @@ async function timeChain(
   return { chainMs: (startedAt.at(-1) as number) + 3 - submittedAt };
 }
 
-/** Each bound is twice the time without prefetching (measured on 0.6.0), plus 100 ms. */
+/** Each bound is twice the time without prefetching, plus 100 ms. */
 const CHAINS: [
   name: string,
   start: (app: Application) => Promise<void>,

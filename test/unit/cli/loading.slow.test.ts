@@ -130,7 +130,7 @@ const OBSERVER = `
     console.log(JSON.stringify({ connections, builtins, files: Object.keys(require.cache) }));
   });`;
 
-/** Before you raise one of these limits, check the goal with `make bench NAME=command`. */
+/** Before you raise one of these limits, measure the group `start` of bench/width.ts. */
 const STATUS_LIMITS = { files: 41, bytes: 600_000, connections: 9 };
 
 t.test('without a cluster, the bundled status stays within its budget of work', async (t) => {

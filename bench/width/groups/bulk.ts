@@ -86,6 +86,23 @@ export const bulk: Group = async ({ site, bull, scaled }) => {
       change('failed', total, (queue) => client.purgeTasks(0, { queue })),
       clean,
     ],
+    [
+      `delete ${total}, SDK`,
+      change('failed', total, (queue) => client.deleteTasks({ queue })),
+      clean,
+    ],
+    [
+      `delete ${total}, Python`,
+      change('failed', total, (queue) => site.python(`client.delete_tasks(queue="${queue}")`)),
+      clean,
+    ],
+    [
+      `update ${total} to run now, SDK`,
+      change('delayed', total, (queue) =>
+        client.updateTasks({ queue, state: 'delayed' }, { runAt: 'now' }),
+      ),
+      promote,
+    ],
     [`delete ${total}, command`, byFilter('delete', 'failed'), clean],
     [`update ${total} to run now, command`, byFilter('update', 'delayed', '--now'), promote],
   ];

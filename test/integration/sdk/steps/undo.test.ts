@@ -514,9 +514,10 @@ t.test('an undo learns which children have succeeded even if they were deleted',
   const { cluster, client, log, stateAfter } = await startFamily(t);
   await client.cancel('main', { force: true });
   await cluster.advance('1m');
-  // A child that owes an undo must be deleted by its own id.
+  // The workflow cannot be deleted while a child owes an undo.
   for (const { id } of await client.listTasks({ undo: 'outstanding' }))
-    if (id !== 'main') await client.deleteTask(id);
+    if (id !== 'main') await client.cancel(id);
+  await cluster.advance('1m');
   const [children] = await client.listTasks({ kind: 'workflow' });
   await client.deleteTask(children?.id ?? '');
 

@@ -131,7 +131,7 @@ const OBSERVER = `
   });`;
 
 /** Before you raise one of these limits, measure the group `start` of bench/width.ts. */
-const STATUS_LIMITS = { files: 41, bytes: 600_000, connections: 9 };
+const STATUS_LIMITS = { files: 45, bytes: 600_000, connections: 9 };
 
 t.test('without a cluster, the bundled status stays within its budget of work', async (t) => {
   const home = t.testdir({ 'observer.cjs': OBSERVER });

@@ -71,7 +71,9 @@ export function printTable(
 /** The command that repeats this run. It leaves out the base, because no page shows another build. */
 function describeCommand(): string {
   const [program = '', ...args] = process.argv.slice(1);
-  const flags = args.filter((arg, at) => arg !== '--base' && args[at - 1] !== '--base');
+  const flags = args
+    .filter((arg, at) => arg !== '--base' && args[at - 1] !== '--base')
+    .map((arg) => (/[ |]/.test(arg) ? `"${arg}"` : arg));
   const command = `make bench NAME=${basename(program, '.js')}`;
   return flags.length === 0 ? command : `${command} ARGS='${flags.join(' ')}'`;
 }

@@ -30,6 +30,13 @@ import { readFileSync } from 'node:fs';
 const rows = JSON.parse(readFileSync('large.json'));
 export default { threadEcho: (input) => input, threadLarge: () => rows };`;
 
+/** A thread refuses some flags of this process, such as --expose-gc. */
+const BULL_THREADS = {
+  concurrency: 2,
+  useWorkerThreads: true,
+  workerThreadsOptions: { execArgv: [] },
+};
+
 const LOAD_ROWS = 'rows = json.load(open("large.json"))';
 
 const PYTHON_HANDLERS = `
@@ -102,7 +109,7 @@ export const results: Group = async ({ site, bull, scaled }) => {
     echo: await serve(bull, async ({ data }) => data),
     large: await serve(bull, async () => ROWS),
     count: await serve(bull, async ({ data }) => Object.keys(data).length),
-    thread: await serve(bull, site.path('thread.cjs'), { concurrency: 2, useWorkerThreads: true }),
+    thread: await serve(bull, site.path('thread.cjs'), BULL_THREADS),
   }));
   const call = (name: 'echo' | 'large' | 'thread', count: number, callers: number): Yardstick =>
     inBull((calls) => inParallel(count, callers, (at) => calls[name](order(at))));

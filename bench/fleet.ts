@@ -2,7 +2,7 @@
  * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks
  * while the leader is killed, and how long all are away after a leader's death. `node
  * dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
- * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25] [--write]`. `--manager-cpu` holds each
+ * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25]`. `--manager-cpu` holds each
  * manager to that share of a core. The run fails on an unwanted election, a lost node or a failed task.
  * If nodes were lost after the workers' own process had stalled, the run reports that stall instead.
  */
@@ -10,14 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
 import { waitFor } from '../test/support/processes.js';
-import {
-  number,
-  printTable,
-  progress,
-  series,
-  spread,
-  writeResult,
-} from '../test/support/report.js';
+import { number, printTable, progress, series, spread } from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
 import { Fleet, type FleetCluster, MAX_STALL_MS, WATCHED } from './support/fleet.js';
 import type { LongPass } from './support/long-passes.js';
@@ -25,7 +18,6 @@ import { QuorateProcesses } from './support/quorate.js';
 
 const { values } = parseArgs({
   options: {
-    write: { type: 'boolean' },
     idle: { type: 'string', default: '10000' },
     workers: { type: 'string', default: '5000' },
     slots: { type: 'string', default: '10' },
@@ -303,5 +295,3 @@ for (const name of values.only.split(',')) {
 
 progress('');
 printTable('A large fleet at three managers', ['what', 'measured', 'goal'], rows);
-if (values.write && managerCpu === null)
-  writeResult('fleet', { idle, workers, slots, tasks, rows });

@@ -13,14 +13,7 @@ import { parseArgs } from 'node:util';
 import { cpuMs } from '../test/support/cpu-time.js';
 import { packageRoot } from '../test/support/package-root.js';
 import { Remote } from '../test/support/processes.js';
-import {
-  printTable,
-  progress,
-  ratios,
-  series,
-  spread,
-  writeResult,
-} from '../test/support/report.js';
+import { printTable, progress, ratios, series, spread } from '../test/support/report.js';
 import type { QuorateProcesses } from './support/quorate.js';
 import type { Method, Request } from './support/stream-load.js';
 import { requireAtMost } from './support/verdict.js';
@@ -206,7 +199,6 @@ async function compareWithPolling(): Promise<void> {
 
   const title = 'Streams of 50 chunks a second, on three managers';
   const rows = report([title, 'streams', 'polling'], streams, polling);
-  writeResult('streams', { rows });
   for (const [name, most] of Object.entries(MAX_RATIOS)) {
     const row = rows.find(({ figure }) => figure === name);
     requireAtMost(`the ratio of "${name}"`, row?.ratio?.median, most);

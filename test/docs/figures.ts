@@ -67,18 +67,13 @@ function pgBoss(workers: string): Figure {
   return compare('queues', row.measured, row.reference, row.ratio);
 }
 
-function own(source: 'waiting' | 'restart' | 'streams', name: string): Figure {
+function own(source: 'waiting' | 'restart', name: string): Figure {
   return { source, cells: [number(find(readResult(source).rows, 'figure', name).ours.median)] };
 }
 
 function idle(managers: number): Figure {
   const { cpuMsPerSecond } = find(readResult('idle').results, 'managers', managers);
   return { source: 'idle', cells: [number(cpuMsPerSecond.reduce((a, b) => a + b) / 10)] };
-}
-
-function fleet(what: string): Figure {
-  const [, measured] = find(readResult('fleet').rows, 0, `10000 idle workers: ${what}`);
-  return { source: 'fleet', cells: [measured] };
 }
 
 const celery = readResult('python').rows[0];
@@ -187,20 +182,6 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
       [
         'the memory of that agent at rest, MiB',
         own('restart', 'small, deploy: MiB of memory at rest'),
-      ],
-      [
-        '500 streams of 50 chunks a second: median delay, ms',
-        own('streams', '500 streams: median delay, ms'),
-      ],
-      [
-        'other tasks a second beside those streams',
-        own('streams', '500 streams: other tasks a second, 32 callers'),
-      ],
-      ['the same without streams', own('streams', 'no streams: other tasks a second, 32 callers')],
-      ["10,000 idle workers: the leader's share of a core", fleet('the leader at rest, of a core')],
-      [
-        "seconds until those workers are back after the leader's death",
-        fleet("seconds until all work again after the leader's death"),
       ],
     ],
   },

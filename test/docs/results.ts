@@ -37,8 +37,6 @@ interface Results {
   idle: { results: { name: string; managers: number; cpuMsPerSecond: number[] }[] };
   waiting: OwnRows;
   restart: OwnRows;
-  streams: OwnRows;
-  fleet: { rows: [what: string, measured: string, goal: string][] };
 }
 export type ResultName = keyof Results;
 

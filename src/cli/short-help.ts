@@ -34,6 +34,21 @@ const TASK_FLAGS = [
   '--file',
 ];
 
+const FILTER_FLAGS = [
+  '--managers',
+  '--json',
+  '--state',
+  '--handler',
+  '--queue',
+  '--group',
+  '--label',
+  '--since',
+  '--until',
+  '--text',
+  '--fingerprint',
+  '--dry-run',
+];
+
 /** The flags of the short help, by the full name of the command. */
 export const MAIN_FLAGS: Readonly<Record<string, readonly string[]>> = {
   'quorate agent': [...PROCESS_FLAGS, ...MANAGER_FLAGS, ...WORKER_FLAGS],
@@ -41,6 +56,9 @@ export const MAIN_FLAGS: Readonly<Record<string, readonly string[]>> = {
   'quorate worker': [...PROCESS_FLAGS, ...WORKER_FLAGS, '--managers', '--node'],
   'quorate run': [...TASK_FLAGS, '--id', '--quiet'],
   'quorate submit': [...TASK_FLAGS, '--id', '--priority', '--delay', '--wait'],
+  'quorate cancel': [...FILTER_FLAGS, '--reason', '--force'],
+  'quorate retry': [...FILTER_FLAGS, '--dependents', '--fresh', '--after-rollback'],
+  'quorate update': [...FILTER_FLAGS, '--priority', '--run-at', '--now'],
   'quorate schedules add': [...TASK_FLAGS, '--cron', '--time-zone', '--every', '--at', '--overlap'],
 };
 

@@ -20,6 +20,7 @@ const ISOLATED = [
   'test/unit/cli/lib/cluster-clock.test.js',
   'test/unit/cluster/fields.test.js',
   'test/integration/manager/access/teams.test.js',
+  'test/unit/manager/api/access/proxy-port.slow.test.js',
   'test/unit/shared/clock.test.js',
 ];
 /** The slow cases of these are so long that one process would leave the other cores idle. */

@@ -22,6 +22,11 @@ export const bulk: Group = async ({ site, bull, scaled }) => {
     return ids;
   }
 
+  async function purge(queue: string): Promise<void> {
+    let more = true;
+    while (more) ({ more } = await client.purgeTasks(0, { queue }));
+  }
+
   /** Times a call that must leave no task in `state`. */
   const change =
     (
@@ -81,11 +86,7 @@ export const bulk: Group = async ({ site, bull, scaled }) => {
     ],
     [`retry ${total}, command`, byFilter('retry', 'failed'), retry],
     [`retry ${some} by id, command`, byIds('retry', 'failed'), retryEach],
-    [
-      `purge ${total}, SDK`,
-      change('failed', total, (queue) => client.purgeTasks(0, { queue })),
-      clean,
-    ],
+    [`purge ${total}, SDK`, change('failed', total, purge), clean],
     [
       `delete ${total}, SDK`,
       change('failed', total, (queue) => client.deleteTasks({ queue })),

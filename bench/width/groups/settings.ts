@@ -13,6 +13,9 @@ import {
   yardstick,
 } from '../rows.js';
 
+/** The most queues, and the most schedules, that one manifest may have. */
+const MAX_APPLIED = 1000;
+
 const ZONES = ['Europe/Berlin', 'America/New_York', 'Asia/Tokyo', 'UTC'];
 
 /** A daily time that does not come during the measurement. */
@@ -35,6 +38,7 @@ function writeApplication(count: number, round: number): string {
 export const settings: Group = async ({ site, bull, scaled }) => {
   const { client } = site;
   const [count, nodes, tasks] = [scaled(500), scaled(100), scaled(2000)];
+  const applied = Math.min(count, MAX_APPLIED);
   let round = 0;
 
   async function runTasks(queueAt: (at: number) => string): Promise<void> {
@@ -48,7 +52,7 @@ export const settings: Group = async ({ site, bull, scaled }) => {
     );
   }
   const apply: Measure = async (time) => {
-    site.writeFile('app.yaml', writeApplication(count, ++round));
+    site.writeFile('app.yaml', writeApplication(applied, ++round));
     await time(() => site.cli(['apply', 'app.yaml']));
   };
   const shareLimit: Measure = async (time) => {
@@ -94,7 +98,7 @@ export const settings: Group = async ({ site, bull, scaled }) => {
       () => site.http('/v1/schedules?limit=100'),
       inBull(({ scheduled }) => scheduled.getJobSchedulers(0, 99)),
     ],
-    [`apply ${count} queues and ${count} schedules`, apply, upsert],
+    [`apply ${applied} queues and ${applied} schedules`, apply, upsert],
     [
       `list ${count} queues, SDK`,
       async () => assert.ok((await client.queues.list()).length >= count),

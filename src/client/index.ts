@@ -61,12 +61,6 @@ export type {
 } from '../protocol/schemas/workflows.js';
 export type { Transport } from '../protocol/transport.js';
 export { InvalidPayloadError } from '../shared/payload.js';
-export type {
-  ErrorGroupList,
-  FailureFilter,
-  TaskFilter,
-  TaskPage,
-} from './client.js';
 export { TaskFailedError, TasksRejectedError } from './errors.js';
 export type { EventOptions } from './events.js';
 export type { TaskOptions, TypedTaskRequest } from './handler-types.js';
@@ -97,6 +91,12 @@ export { DeploymentError, type DeploymentOptions } from './services/deployment.j
 export type { ExecOptions, ExecResult, ExecWriter } from './services/exec.js';
 export { RolloutError, type RolloutOptions } from './services/rollout.js';
 export type { StreamEvent, StreamOptions } from './stream.js';
+export type {
+  ErrorGroupList,
+  FailureFilter,
+  TaskFilter,
+  TaskPage,
+} from './task-calls.js';
 export type { BulkFilter, BulkResult } from './tasks/bulk.js';
 export { toTaskId } from './tasks/id.js';
 export type { LogChunk, LogOffset, LogOptions } from './tasks/logs.js';

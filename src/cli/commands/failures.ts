@@ -1,6 +1,7 @@
 /** `quorate failures` groups tasks by their errors. A fingerprint identifies each group. */
 import { type Command, Option } from 'commander';
-import type { Client, ErrorGroupList, FailureFilter } from '../../client/client.js';
+import type { Client } from '../../client/client.js';
+import type { ErrorGroupList, FailureFilter } from '../../client/task-calls.js';
 import type { ErrorGroup, FailureCount } from '../../model/tasks/error-groups.js';
 import { pluralize } from '../../model/text/counts.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';

@@ -22,7 +22,7 @@ export const SDK: readonly Mutant[] = [
   mutant(
     'short-pages',
     'listTasks returns the first response, even if it is empty',
-    'src/client/client.ts',
+    'src/client/task-calls.ts',
     'found.size >= limit',
     'true',
     CONTRACT,

@@ -1,6 +1,7 @@
 /** The flags that select tasks, such as --state and --queue, and the search for those tasks. */
 import { type Command, Option } from 'commander';
-import type { Client, TaskFilter } from '../../../client/client.js';
+import type { Client } from '../../../client/client.js';
+import type { TaskFilter } from '../../../client/task-calls.js';
 import { PENDING_REASONS, type PendingReason } from '../../../model/queue.js';
 import { UNDO_STATES, type UndoState } from '../../../model/steps/undo.js';
 import { CONDITIONS, type Condition } from '../../../model/tasks/condition.js';

@@ -1,6 +1,6 @@
 /** What an operator sees of tasks that keep failing, with real handlers in virtual time. */
 
-import type { TaskFilter } from '../../../../src/client/client.js';
+import type { TaskFilter } from '../../../../src/client/task-calls.js';
 import type { Handlers } from '../../../../src/protocol/handlers.js';
 import { createTestCluster } from '../../../../src/testing/index.js';
 import { PostponeError } from '../../../../src/worker/executors/errors.js';

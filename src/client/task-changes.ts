@@ -1,0 +1,333 @@
+import { fromProblem } from '../protocol/errors.js';
+import type { QueryOf, ResponseOf } from '../protocol/http.js';
+import type {
+  PurgeFilter,
+  RetriedTask,
+  SubmitResult,
+  TaskUpdate,
+  TaskView,
+} from '../protocol/schemas/tasks.js';
+import { encodeValue } from '../shared/payload.js';
+import { randomString } from '../shared/random.js';
+import { isRejectedRepeat } from './caller.js';
+import { checkOptions, requireFields, requireFilter, requireValues } from './check-options.js';
+import type { AnyWork, WithDates } from './handler-types.js';
+import { TaskCalls } from './task-calls.js';
+import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.js';
+import { checkJsonInput } from './tasks/check-input.js';
+import {
+  type NamedRetryResult,
+  type RetryChoices,
+  retryNamed,
+  toRetryChoices,
+} from './tasks/named-retries.js';
+import { rerun, TASK_ID_LENGTH } from './tasks/rerun.js';
+import { toQuery } from './transport/request.js';
+
+/** The part of `Client` that changes existing tasks, one at a time or by a filter. */
+export class TaskChanges<Name extends string, Work extends AnyWork> extends TaskCalls<Name, Work> {
+  /**
+   * Cancels a task, and stores the first 1,024 characters of the `reason` with the task.
+   *
+   * A running task ends when its code has stopped, and a handler that has begun its steps keeps
+   * running until it has undone its work. With `force`, the task ends at once instead, and releases
+   * its slots, key and limits even if its code is still running.
+   *
+   * `run` passes `unlessJoined` when its signal aborts. That option leaves the task of the `run`
+   * unchanged if another caller has submitted the same id or unique key.
+   * @throws QuorateError taskNotFound; taskFinished if the task has already succeeded or failed.
+   * Cancelling a task twice is not an error.
+   */
+  async cancel(
+    id: string,
+    options: {
+      readonly reason?: string;
+      readonly force?: boolean;
+      readonly unlessJoined?: boolean;
+    } = {},
+  ): Promise<TaskView> {
+    checkOptions('cancel', options, { reason: true, force: 'boolean', unlessJoined: 'boolean' });
+    const input = { params: { id }, body: options };
+    const result = await this.caller.execute('cancelTask', input);
+    if (result.kind === 'ok') return result.response;
+
+    if (isRejectedRepeat(result, 'taskFinished')) {
+      // An earlier attempt of this call may have cancelled the task.
+      const task = await this.getTask(id);
+      if (task.state === 'cancelled') return task;
+    }
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Cancels the unfinished tasks that match the filter. The options are the same as for `cancel`.
+   * The leader works in slices, and cancels each task before the tasks that it waits for. Tasks
+   * that are submitted later are not affected. The call continues after a failover.
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field. To cancel
+   * all tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call to cancel the
+   * remaining tasks.
+   */
+  async cancelTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly reason?: string;
+      readonly force?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('cancelTasks', options, { reason: true, force: 'boolean', onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireFilter('cancelTasks', filter)) };
+    return changeAll(this.caller, 'cancelTasks', request, onProgress);
+  }
+
+  /**
+   * Runs a failed or cancelled task again, with all of its attempts restored. For a pending task,
+   * it ends the backoff. For a workflow or array, it reruns the tasks that did not succeed.
+   *
+   * The response lists the tasks that ended because of this task. Pass `dependents: true` to rerun
+   * those tasks too.
+   *
+   * A handler continues after the steps that it has finished. With `fresh: true`, the handler loses
+   * its steps, checkpoints and signals and gets new idempotency keys, so its side effects will
+   * happen again.
+   *
+   * If a step has returned after a cancel aborted its signal, the step may have done only part of
+   * its work. The retry is then rejected, unless `abortedSteps` says whether to `repeat` such steps
+   * or to `keep` their values. The choice also applies to children and to the members of a
+   * workflow.
+   *
+   * If a member with `ranAndFailed` or `always` has run after a workflow's failure, it may have
+   * undone the work of other members. The retry is then rejected, unless you pass `afterRollback`.
+   * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
+   * is being cancelled; retryRejected, and what `submit` throws.
+   */
+  async retry(
+    id: string,
+    options: {
+      readonly dependents?: boolean;
+      readonly fresh?: boolean;
+      readonly abortedSteps?: 'repeat' | 'keep' | undefined;
+      readonly afterRollback?: boolean;
+    } = {},
+  ): Promise<RetriedTask> {
+    checkOptions('retry', options, {
+      dependents: 'boolean',
+      fresh: 'boolean',
+      abortedSteps: true,
+      afterRollback: 'boolean',
+    });
+    const query: QueryOf<'retryTask'> = {
+      ...(options.dependents === true && { dependents: 'retry' }),
+      ...toRetryChoices(options),
+    };
+
+    const result = await this.caller.execute('retryTask', { params: { id }, query });
+    if (result.kind === 'ok') return result.response;
+    // The task may have succeeded after an earlier attempt of this call.
+    if (isRejectedRepeat(result, 'taskFinished')) return this.getTask(id);
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Like a `retry` for each id in turn, with one request. Each result is a state or an error.
+   * @internal
+   */
+  retryNamed(ids: readonly string[], options: RetryChoices): Promise<NamedRetryResult[]> {
+    return retryNamed(this.caller, ids, options);
+  }
+
+  /**
+   * Submits a copy of a finished task, with the same input and options, but without its start time
+   * and deadlines. The copy is a new task, so all of its steps run again. If you give the copy an
+   * `id`, repeating the call will not create a second task. The client's middleware does not run.
+   * @throws QuorateError taskNotFound; taskNotFinished; uniqueConflict while an unfinished task has
+   * the same unique key; invalidRequest for a workflow or its members; and what `submit` throws.
+   */
+  async rerun(id: string, options: { readonly id?: string } = {}): Promise<SubmitResult> {
+    checkOptions('rerun', options, { id: true });
+    return rerun(this.caller, id, options.id ?? this.createTaskId());
+  }
+
+  /** @internal QuorateClient makes UUIDs instead. Every command loads this class, so it must be small. */
+  protected createTaskId(): string {
+    return randomString(this.caller.context.random, TASK_ID_LENGTH);
+  }
+
+  /**
+   * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that arrives early
+   * is kept, and each wait takes the oldest unused signal with the name that it waits for. Each
+   * call sends a new signal, unless an earlier call for this task and name had the same
+   * `requestId`.
+   * @throws QuorateError taskNotFound; taskFinished if it has ended without this signal;
+   * invalidRequest if it runs no handler, or has no room for the value; stateFull.
+   */
+  async signal(
+    id: string,
+    name: string,
+    value: unknown = null,
+    options: { readonly requestId?: string } = {},
+  ): Promise<void> {
+    checkOptions('signal', options, { requestId: true });
+    const { requestId = randomString(this.caller.context.random, 16) } = options;
+    checkJsonInput(name, value);
+    const body = { name, requestId, payload: encodeValue(value) ?? 'null' };
+    await this.caller.request('signalTask', { params: { id }, body });
+  }
+
+  /**
+   * Ends the `sleep` with this name now.
+   *
+   * @throws QuorateError taskNotFound; notSleeping if that sleep has not begun, or has ended.
+   */
+  async wake(id: string, name: string): Promise<void> {
+    const result = await this.caller.execute('wakeTask', { params: { id }, body: { name } });
+    if (result.kind === 'ok' || isRejectedRepeat(result, 'notSleeping')) return;
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Retries the failed and cancelled tasks that match the filter. The options are the same as for
+   * `retry`. The leader retries each task once, in the order of submission. If the leader refuses a
+   * task, it still retries the others. The call continues after a failover. To retry an error
+   * group, pass the group's `fingerprint` and `dependents: true`.
+   *
+   * A child task is left out, and counts as rejected, if one of its ancestors no longer waits for
+   * it, for example because the parent has refunded the order. `retry` still runs such a child.
+   * Of the tasks that share a unique key with `coalesce` or `replace`, only the newest can run.
+   * With `dryRun`, the call changes nothing, and reports how many tasks match and which of them
+   * would be left out. A dry run does not predict a full queue or a unique key that is taken.
+   * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
+   * more than 500,000 tasks. After any other error, repeat the call to retry the remaining tasks.
+   */
+  async retryTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly dependents?: boolean;
+      readonly fresh?: boolean;
+      readonly abortedSteps?: 'repeat' | 'keep' | undefined;
+      readonly afterRollback?: boolean;
+      readonly dryRun?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('retryTasks', options, {
+      dependents: 'boolean',
+      fresh: 'boolean',
+      abortedSteps: true,
+      afterRollback: 'boolean',
+      dryRun: 'boolean',
+      onProgress: true,
+    });
+
+    const { onProgress, abortedSteps, afterRollback, ...rest } = options;
+    const request = {
+      ...rest,
+      ...(abortedSteps !== undefined && { abortedSteps }),
+      ...(afterRollback === true && { afterRollback }),
+      filter: toQuery(requireFilter('retryTasks', filter)),
+    };
+    return changeAll(this.caller, 'retryTasks', request, onProgress);
+  }
+
+  /**
+   * Changes a pending task. `runAt` is `'now'`, a Date, milliseconds or an ISO 8601 time, and
+   * also ends a delay or backoff. Pauses, limits and unique keys still apply.
+   *
+   * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
+   */
+  async updateTask(id: string, update: WithDates<TaskUpdate>): Promise<TaskView> {
+    const result = await this.caller.execute('updateTask', {
+      params: { id },
+      body: update as TaskUpdate,
+    });
+    if (result.kind === 'ok') return result.response;
+
+    if (isRejectedRepeat(result, 'taskNotPending')) {
+      // The task may have started because of an earlier attempt of this call.
+      const task = await this.getTask(id);
+      if (isUpdateApplied(task, update)) return task;
+    }
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Changes the pending tasks that match the filter, as `updateTask` does. If the leader refuses a
+   * task, it still updates the others. Tasks that are submitted later are not affected. The call
+   * continues after a failover.
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field;
+   * upgradeUnfinished. After any other error, repeat the call to update the remaining tasks.
+   */
+  async updateTasks(
+    filter: BulkFilter<Name>,
+    update: WithDates<TaskUpdate>,
+    options: { readonly onProgress?: (progress: BulkResult) => void } = {},
+  ): Promise<BulkResult> {
+    checkOptions('updateTasks', update, { priority: true, runAt: true });
+    checkOptions('updateTasks', options, { onProgress: true });
+    const request = {
+      ...toQuery<TaskUpdate>(update),
+      filter: toQuery(requireFilter('updateTasks', filter)),
+    };
+    return changeAll(this.caller, 'updateTasks', request, options.onProgress);
+  }
+
+  /**
+   * Deletes a finished task with its input and result, and all its members, children and further
+   * descendants. A child whose undoing is outstanding stays. After an error, repeat the call.
+   *
+   * @throws QuorateError taskNotFound; taskNotFinished, also for a descendant; permissionDenied if
+   * the token may not delete every descendant.
+   */
+  deleteTask(id: string): Promise<void> {
+    return this.caller.remove('deleteTask', id, 'taskNotFound');
+  }
+
+  /**
+   * Deletes the finished tasks that match the filter, each with its descendants, as `deleteTask`
+   * does. If the leader refuses a task, it still deletes the others. Tasks that finish later are not
+   * affected. The call continues after a failover.
+   *
+   * A task whose undoing is outstanding is left out, and counts as rejected, unless the filter has
+   * `ids` or `undo: 'outstanding'`. With `dryRun`, the call changes nothing, and reports how many
+   * tasks match and which of them would be left out. A dry run does not predict other refusals.
+   * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
+   * more than 500,000 tasks; upgradeUnfinished. After any other error, repeat the call to delete the
+   * remaining tasks.
+   */
+  async deleteTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly dryRun?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('deleteTasks', options, { dryRun: 'boolean', onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireFilter('deleteTasks', filter)) };
+    return changeAll(this.caller, 'deleteTasks', request, onProgress);
+  }
+
+  /**
+   * Deletes the tasks that finished more than `olderThan` ago (such as `'7d'`, or a number of
+   * milliseconds), together with their results. The response has the number of deleted tasks in
+   * `purged`. Repeat the call for as long as `more` is true. The token needs the role `operate`.
+   * @throws QuorateError invalidRequest if the filter has an undefined field, or if `olderThan` is
+   * less than a second but not 0.
+   */
+  async purgeTasks(
+    olderThan: number | string,
+    filter: PurgeFilter = {},
+  ): Promise<ResponseOf<'purgeTasks'>> {
+    requireFields('purgeTasks', 'the filter', filter);
+    checkOptions('purgeTasks', filter, { kind: true, queue: true, state: true });
+    requireValues('purgeTasks', filter);
+    return this.caller.request('purgeTasks', { body: { ...filter, olderThan } });
+  }
+}
+
+function isUpdateApplied(task: TaskView, update: WithDates<TaskUpdate>): boolean {
+  const { priority = task.priority, runAt = 'now' } = update;
+  if (priority !== task.priority) return false;
+  return runAt === 'now' || new Date(runAt).getTime() <= task.runAt;
+}

@@ -223,6 +223,11 @@ export interface TaskLinks extends LinkState {
   readonly isElement?: true;
   /** If this workflow holds the children of a handler, this is the task that runs the handler. */
   readonly owner?: TaskId;
+  /**
+   * Only for a child: the tasks whose `runChildren` has led to it, ending with its parent. A delete
+   * needs this list to reach the child after retention has removed the tasks and workflows between.
+   */
+  readonly ancestors?: readonly TaskId[];
   /** Only with `owner`: the prefix of the step keys of the members. */
   readonly stepKey?: string;
   /** Only with `owner`: the workflow was accepted although the cluster state was full. */

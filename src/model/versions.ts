@@ -126,7 +126,7 @@ export const RULES = {
   isolatedRestores: 11,
   /** A retry that would continue a workflow after its rollback needs `afterRollback`. */
   retriesAfterRollback: 11,
-  /** The `rootId` of a purge, with which a delete removes a task's descendants before the task. */
+  /** The `ancestors` of a child, and the `rootId` of a purge that deletes a task's descendants. */
   deletedDescendants: 11,
   /** `removals` in the meta record, the `byUser` of a purge, and the status `isErased`. */
   recordedRemovals: 11,

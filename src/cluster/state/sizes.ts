@@ -217,9 +217,9 @@ const templateBytes = (spec: TaskSpec): number =>
   textBytes(spec.own.group) +
   Math.ceil((4 * payloadBytes(spec)) / 3);
 
-function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
+function linksBytes({ dependsOn, parent, ancestors, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
-  bytes += valueBytes(dependsOn);
+  bytes += valueBytes(dependsOn) + valueBytes(ancestors);
   if (workflow === undefined) return bytes;
 
   const { uses, names, inputs, matrix, parameters, template, members = [] } = workflow;

@@ -23,6 +23,7 @@ import {
 import { isJob } from '../../../model/tasks/kind.js';
 import { withOptions } from '../../../model/tasks/spec.js';
 import { addToSum } from '../../../model/util/multimap.js';
+import { hasRule } from '../../../model/versions.js';
 import {
   conditionOf,
   dependencyId,
@@ -76,9 +77,10 @@ export function planLinkedTasks(
   const rejection = checkTask(requested);
   if (rejection !== null) return rejection;
 
+  const ancestors = listAncestors(context, links.owner);
   const members: FullSpec[] = [];
   for (const template of links.workflow?.members ?? []) {
-    const spec = withQueueDefaults(context.state.queues, toMember(id, template));
+    const spec = withQueueDefaults(context.state.queues, toMember(id, template, ancestors));
     const outcome = checkId(context, spec.id) ?? checkTask(spec);
     if (outcome !== null) return outcome;
     members.push(spec);
@@ -98,6 +100,16 @@ export function planLinkedTasks(
   );
 }
 
+/** Limited, because a handler may run itself as its own child without end. */
+const MAX_ANCESTORS = 8;
+
+/** The nearest ancestors of the children of `owner`. Returns null for any other workflow. */
+function listAncestors({ state }: ApplyContext, owner: TaskId | undefined): TaskId[] | null {
+  if (owner === undefined || !hasRule(state, 'deletedDescendants')) return null;
+  const above = state.tasks.get(owner)?.own.links?.ancestors ?? [];
+  return [...above, owner].slice(-MAX_ANCESTORS);
+}
+
 /** The members become tasks of their own, so the stored workflow keeps only their names. */
 function toStoredWorkflow(
   id: TaskId,
@@ -112,7 +124,11 @@ function toStoredWorkflow(
 /**
  * Makes the ids absolute. A member takes its unique key only when it is ready, hence `lacksKey`.
  */
-function toMember(workflowId: TaskId, template: TaskTemplate): FullSpec {
+function toMember(
+  workflowId: TaskId,
+  template: TaskTemplate,
+  ancestors: readonly TaskId[] | null,
+): FullSpec {
   const { links = NO_LINKS } = template;
   const dependsOn = (links as TaskLinks).dependsOn.map((dependency) => {
     const id = dependencyId(dependency);
@@ -122,7 +138,13 @@ function toMember(workflowId: TaskId, template: TaskTemplate): FullSpec {
   return fromTemplate({
     ...template,
     id: (workflowId + template.id) as TaskId,
-    links: { ...links, dependsOn, parent: workflowId, ...(template.unique && { lacksKey: true }) },
+    links: {
+      ...links,
+      dependsOn,
+      parent: workflowId,
+      ...(ancestors && { ancestors }),
+      ...(template.unique && { lacksKey: true }),
+    },
   });
 }
 

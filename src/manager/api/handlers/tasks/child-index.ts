@@ -4,12 +4,14 @@
  * The deletes of one bulk change share an index, or each of them would repeat that search.
  */
 
+import { holdsTask } from '../../../../cluster/codec/records.js';
 import type { Reader } from '../../../../cluster/queries/workflows/workflows.js';
 import { findHead, OR_NEWER, readPackIf, Slot } from '../../../../cluster/state/tasks/finished.js';
 import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.js';
 import type { PackSummary, SlotGroup } from '../../../../cluster/state/tasks/pack-header.js';
-import type { TaskId } from '../../../../model/ids.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
 import { MAX_CHILDREN } from '../../../../model/steps/history.js';
+import type { Task } from '../../../../model/task.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { addTo } from '../../../../model/util/multimap.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -18,6 +20,11 @@ import { requireLeadership } from '../read-consistency.js';
 const PACKS_PER_SLICE = 16;
 /** The id of a child, or of a member below that child, begins with `WORKFLOW:INDEX`. */
 const CHILD_ID = /^([^:]+):(\d+)(:|$)/;
+
+function findWorkflowId(childId: TaskId): TaskId | null {
+  const [, workflowId] = CHILD_ID.exec(childId) ?? [];
+  return workflowId === undefined ? null : taskId(workflowId);
+}
 
 /** What remains of a purged task has lost its kind. */
 const mayBeWorkflow = ({ kind, state }: SlotGroup): boolean =>
@@ -34,6 +41,8 @@ export class ChildIndex {
   readonly #byOwner = new Map<TaskId, Set<TaskId>>();
   /** For each workflow, the highest index of a child that has left a trace. */
   readonly #lastIndexes = new Map<string, number>();
+  /** The workflows for which the `ancestors` of a child have been read. */
+  readonly #tracedWorkflows = new Set<TaskId>();
   readonly #owners: PackScan;
   readonly #members: PackScan;
 
@@ -43,9 +52,16 @@ export class ChildIndex {
     this.#members = new PackScan(replica, since, (reader, head) => this.#addMembers(reader, head));
   }
 
-  /** The ids of the finished workflows of this parent's children. Some may be gone by now. */
-  async listOwned(ownerId: TaskId): Promise<TaskId[]> {
+  /**
+   * The ids of the finished workflows of this parent's children. Some may be gone by now. PERF: only
+   * if the parent `mayHaveForgotten` a workflow, the children are searched too, which takes longer.
+   */
+  async listOwned(
+    ownerId: TaskId,
+    { mayHaveForgotten }: { readonly mayHaveForgotten: boolean },
+  ): Promise<TaskId[]> {
     await this.#owners.catchUp();
+    if (mayHaveForgotten) await this.#members.catchUp();
     return [...(this.#byOwner.get(ownerId) ?? [])];
   }
 
@@ -64,14 +80,40 @@ export class ChildIndex {
     for (const offset of pack.header.ids.keys()) {
       const slot = new Slot(pack, offset);
       const owner = mayBeWorkflow(slot) && slot.getTask().own.links?.owner;
-      if (!owner) continue;
-      addTo(this.#byOwner, owner, slot.id);
-      this.#addChild(owner);
+      if (owner) this.#addOwner(owner, slot.id);
     }
   }
 
   #addMembers(reader: Reader, head: PackSummary): void {
-    for (const id of readPackWith(reader, head, '"parent"')?.header.ids ?? []) this.#addChild(id);
+    const pack = readPackWith(reader, head, '"parent"');
+    if (pack === null) return;
+
+    for (const [offset, id] of pack.header.ids.entries()) {
+      const workflowId = findWorkflowId(id);
+      if (workflowId === null) continue;
+      this.#addChild(id);
+
+      // PERF: siblings have the same ancestors, so only one of them is decoded.
+      const slot = new Slot(pack, offset);
+      const hasRemains = holdsTask(slot.state) || slot.isDeleted;
+      if (!hasRemains || this.#tracedWorkflows.has(workflowId)) continue;
+      this.#tracedWorkflows.add(workflowId);
+      this.#addAncestors(slot.getTask());
+    }
+  }
+
+  /** Each ancestor owns the workflow of the next ancestor, and the last owns that of the child. */
+  #addAncestors({ id, own }: Task): void {
+    const ancestors = own.links?.ancestors ?? [];
+    for (const [index, ownerId] of ancestors.entries()) {
+      const workflowId = findWorkflowId(ancestors[index + 1] ?? id);
+      if (workflowId !== null) this.#addOwner(ownerId, workflowId);
+    }
+  }
+
+  #addOwner(ownerId: TaskId, workflowId: TaskId): void {
+    addTo(this.#byOwner, ownerId, workflowId);
+    this.#addChild(ownerId);
   }
 
   #addChild(id: TaskId): void {

@@ -1,11 +1,12 @@
 /*
  * Finds what a delete removes together with a task: the members of a workflow, the children of a
  * handler, and so on. The children of one `runChildren` form a workflow, whose *owner* is the parent.
- * Two links lead to those children, and either may be missing:
+ * Three links lead to those children, and each may be missing:
  *
  * - The workflow names its owner (child-index.ts). But retention may have removed the workflow.
  * - The parent's history names the workflow. But a parent forgets its history when it continues as
  *   new or starts afresh.
+ * - A child names its `ancestors`, unless it was submitted before cluster version 11.
  */
 
 import { findTaskOrRemains, listMembers } from '../../../../cluster/queries/workflows/workflows.js';
@@ -36,11 +37,11 @@ interface Member {
 type ReadMembers = (from: number) => Member[];
 
 /** A digest has lost its history. A new history raises the generation. */
-export const mayHaveDescendants = ({ options, own, status }: Task): boolean =>
-  options.kind === 'workflow' ||
-  own.links?.isDigest === true ||
-  status.history !== null ||
-  status.generation > 0;
+const hasLostHistory = ({ own, status }: Task): boolean =>
+  own.links?.isDigest === true || status.generation > 0;
+
+export const mayHaveDescendants = (task: Task): boolean =>
+  task.options.kind === 'workflow' || task.status.history !== null || hasLostHistory(task);
 
 export class DescendantSearch {
   readonly #replica: Replica;
@@ -71,15 +72,16 @@ export class DescendantSearch {
       return;
     }
 
-    for (const workflowId of await this.#listWorkflows(id)) {
+    for (const workflowId of await this.#listWorkflows(id, task)) {
       await this.#spend(UNITS_PER_RECORD);
       await this.#visitChildren(id, workflowId, depth);
     }
   }
 
   /** The ids of the workflows that may hold children of this task. */
-  async #listWorkflows(ownerId: TaskId): Promise<Set<TaskId>> {
-    const ids = new Set(await this.#index.listOwned(ownerId));
+  async #listWorkflows(ownerId: TaskId, task: Task | null): Promise<Set<TaskId>> {
+    const mayHaveForgotten = task === null || hasLostHistory(task);
+    const ids = new Set(await this.#index.listOwned(ownerId, { mayHaveForgotten }));
     for (const { id } of this.#replica.state.histories.children.get(ownerId) ?? []) ids.add(id);
 
     // The history is read without a pause, during which another call could delete it.
@@ -124,6 +126,7 @@ export class DescendantSearch {
       await this.#spend(members.length + 1);
 
       for (const { id, task } of members) {
+        if (areChildren && task !== null && !this.#isInFamily(task)) continue;
         if (areChildren && task !== null && getUndoState(task) === 'outstanding') {
           owesUndo = true;
           continue;

@@ -84,6 +84,55 @@ t.test('a delete finds a grandchild whose parent is gone with its workflow', asy
   t.same([listExisting(), listStored()], [[], []]);
 });
 
+/** The parent has forgotten its children, and retention has removed the `expired` tasks. */
+async function openWithGap(expired: readonly string[], options = {}) {
+  const family = await open(options);
+  const { sim, call, getStatus, report } = family;
+  await call('retryTask', { params: { id: 'kids:0' } });
+  await report('kids:0', 'succeeded');
+  await call('retryTask', { params: { id: 'parent' }, query: { checkpoints: 'drop' } });
+  await report('parent', 'succeeded');
+
+  const seqs = expired.map((id) => getStatus(id).finishedSeq).sort((a, b) => a - b);
+  await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+  return family;
+}
+
+for (const expired of [['kids'], ['kids', 'kids:0'], ['kids', 'kids:0', 'grandkids']])
+  t.test(
+    `a delete finds the children that a parent has forgotten, without ${expired}`,
+    async (t) => {
+      const { failOver, remove, listExisting, listStored } = await openWithGap(expired);
+      t.ok(listExisting().includes('grandkids:0'));
+      await failOver();
+      await remove();
+      t.same([listExisting(), listStored()], [[], []]);
+    },
+  );
+
+t.test('a child names its ancestors only once the upgrade is finished', async (t) => {
+  const ancestorsIn = async (options: object) =>
+    (await open(options)).find('grandkids:0')?.own.links?.ancestors;
+  t.strictSame(await ancestorsIn({}), ['parent', 'kids:0']);
+  t.equal(await ancestorsIn(DURING_UPGRADE), undefined);
+});
+
+t.test('the orphans of an earlier task with the same id stay', async (t) => {
+  const { sim, call, append, report, remove, listExisting } = await openWithGap(['kids'], {
+    limits: { retryWindowMs: 0 },
+  });
+  const command = { type: 'deleteTask', taskId: taskId('parent'), retryWindowMs: 0 } as const;
+  await sim.wait(sim.leader.replica.propose([command], 0));
+  await call('submitTask', { body: { id: 'parent', run } });
+  await append('parent', { kind: 'note', name: '', payload: 'null' });
+  await report('parent', 'failed');
+  await call('retryTask', { params: { id: 'parent' }, query: { checkpoints: 'drop' } });
+  await report('parent', 'succeeded');
+
+  await remove();
+  t.same(listExisting(), FAMILY.slice(2));
+});
+
 t.test('a workflow is not deleted while one of its members owes an undo', async (t) => {
   const { call, append, report, find, remove } = await open();
   const tasks = [

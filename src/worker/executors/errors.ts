@@ -57,7 +57,10 @@ const RETRY_AFTER = Symbol.for('quorate.retryAfter');
  * can end that delay early by resuming the queue or group.
  */
 export interface DelayOptions extends ErrorOptions {
-  /** No task of the queue starts until the delay is over. */
+  /**
+   * No task of the queue starts until the delay is over. Other queues with the same `limitedBy`
+   * continue.
+   */
   readonly queue?: boolean;
   /**
    * No task of the task's group starts until the delay is over. If the task has no group, only the

@@ -104,6 +104,26 @@ t.test('a pause or postponement spreads from the limiter, and not to it', async 
   t.equal((await client.getTask(later)).state, 'succeeded');
 });
 
+t.test('after a 429, each sharer makes one call, and waits by itself', async (t) => {
+  const { cluster, client, submit } = await open(t, { rateLimit: { max: 1, per: '5s' } });
+  const countCalls = async (ids: string[]) => {
+    const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
+    return tasks.flatMap(({ attempts }) => attempts).length;
+  };
+  const submitThree = (queue: string) =>
+    Promise.all([1, 2, 3].map(() => submit(queue, 'throttled')));
+
+  const campaigns = await submitThree('campaigns');
+  await cluster.advance('1m');
+  const receipt = await submit('receipts');
+  await cluster.advance('1m');
+  t.equal((await client.getTask(receipt)).state, 'succeeded');
+
+  const receipts = await submitThree('receipts');
+  await cluster.advance('30m');
+  t.same([await countCalls(campaigns), await countCalls(receipts)], [1, 1]);
+});
+
 t.test('the retries of steps count towards the shared rate', async (t) => {
   const { cluster, submit, tries } = await open(t, { rateLimit: { max: 1, per: '5s' } });
   await submit('receipts', 'flaky');

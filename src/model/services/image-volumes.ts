@@ -47,6 +47,11 @@ export const listUncovered = (
     (path) => !coveredPaths.some((covered) => toPrefix(path).startsWith(toPrefix(covered))),
   );
 
+/** Whether a worker's report may lack some paths, or the end of a path. */
+const mayBeCut = (reported: readonly string[]): boolean =>
+  reported.length >= MAX_IMAGE_VOLUMES ||
+  reported.some((path) => path.length >= MAX_IMAGE_VOLUME_CHARS);
+
 /**
  * The paths within which the image of a version may have a VOLUME, or null if the version is not
  * checked. A version that has run before is not checked, so a restart or a scaling never fails.
@@ -58,6 +63,9 @@ export function listCoveredPaths(service: Service, version: ServiceVersion): str
 
   const earlier = service.versions.filter(hasRun);
   const running = earlier.find(({ number }) => number === service.stableVersion) ?? earlier.at(-1);
+  // The paths that are missing from the report may have been uncovered all along.
+  if (mayBeCut(running?.imageVolumes ?? [])) return null;
+
   const alreadyUncovered =
     running === undefined
       ? []

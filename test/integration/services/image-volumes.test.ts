@@ -11,7 +11,11 @@ const listChecks = (cluster: ServiceCluster, version: number) =>
     .map(({ instance }) => instance?.coveredPaths ?? null);
 
 /** Deploys a version whose workers start it in any case, as those of an earlier release do. */
-async function deploy(cluster: ServiceCluster, definition: ServiceDefinition) {
+async function deploy(
+  cluster: ServiceCluster,
+  definition: ServiceDefinition,
+  imageVolumes = ['/data'],
+) {
   const { version } = await cluster.deploy('db', definition);
   const [check] = listChecks(cluster, version);
 
@@ -20,7 +24,7 @@ async function deploy(cluster: ServiceCluster, definition: ServiceDefinition) {
     message: null,
     host: 'h',
     ports: {},
-    imageVolumes: ['/data'],
+    imageVolumes,
   };
   for (const worker of cluster.workers.values())
     for (const { taskId, epoch } of worker.attempts.values())
@@ -55,6 +59,19 @@ t.test('a service that already leaves a path uncovered keeps working', async (t)
   await deploy(cluster, { image: 'db:2', disposable: ['/data'] });
   t.same((await cluster.call('getAlerts', {})).alerts, []);
   t.same(await deploy(cluster, { image: 'db:3' }), [], 'the exemption ends once it was covered');
+});
+
+t.test('an update is not checked if the report of the running version may be cut', async (t) => {
+  const paths = Array.from({ length: 8 }, (_, index) => `/${index}`);
+  for (const [reported, expected] of [
+    [paths, null],
+    [['/'.padEnd(128, 'a')], null],
+    [paths.slice(1), paths.slice(1)],
+  ]) {
+    const cluster = await ServiceCluster.withWorkers(1);
+    await deploy(cluster, { image: 'db:1' }, reported as string[]);
+    t.same(await deploy(cluster, { image: 'db:2' }), expected);
+  }
 });
 
 t.test('a rollback is not checked, even to a version that has reported nothing', async (t) => {

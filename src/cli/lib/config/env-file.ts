@@ -45,8 +45,9 @@ interface EnvFileOptions {
 
 /**
  * Parses the env file of a service or of secrets. In `DB_URL=pg://${DB_HOST}/shop`, the file's own
- * `DB_HOST` wins over that of the laptop (`outside`), even if its line comes later. Throws an Error
- * that names the line.
+ * `DB_HOST` wins over that of the laptop (`outside`), even if its line comes later. But a later line
+ * cannot win if it needs the earlier line, as in `OLD=${PATH}` followed by `PATH=/app:${OLD}`. Throws
+ * an Error that names the line.
  */
 export function parseEnvFile(
   content: string,
@@ -65,12 +66,18 @@ export function parseEnvFile(
   const results = new Map<Line, string | undefined>();
   const getValue = (line: Line): string | undefined => {
     if (results.has(line)) return results.get(line);
-    if (begun.has(line)) fail(line, `${line.name} depends on itself through another line`);
+    if (begun.has(line)) throw new CircleError();
 
     begun.add(line);
-    const value = evaluate(line, (name) => lookUp(name, line));
-    results.set(line, value);
-    return value;
+    try {
+      results.set(
+        line,
+        evaluate(line, (name) => lookUp(name, line)),
+      );
+    } finally {
+      begun.delete(line);
+    }
+    return results.get(line);
   };
 
   const lookUp = (name: string, user: Line): string | undefined => {
@@ -81,7 +88,12 @@ export function parseEnvFile(
     if (name === user.name) return findVariable(name, outside, earlierFiles);
 
     const below = namesakes.at(-1);
-    return below === undefined ? findVariable(name, earlierFiles, outside) : getValue(below);
+    try {
+      if (below !== undefined) return getValue(below);
+    } catch (error) {
+      if (!(error instanceof CircleError)) throw error;
+    }
+    return findVariable(name, earlierFiles, outside);
   };
 
   const values: Values = {};
@@ -92,6 +104,9 @@ export function parseEnvFile(
   }
   return values;
 }
+
+/** Every circle has a reference to a later line, whose lookup catches this error. */
+class CircleError extends Error {}
 
 interface Line {
   readonly number: number;

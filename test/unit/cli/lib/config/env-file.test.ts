@@ -40,11 +40,24 @@ t.test('in .env, the shell wins', async (t) => {
   t.equal(parseDotEnv('DB_HOST=db.example\nA=${DB_HOST}', LAPTOP)['A'], 'localhost');
 });
 
-t.test('lines that depend on each other are refused', async (t) => {
-  t.throws(() => parseEnvFile('Q="a\nb"\nUSER=$PORT\nPORT=$USER', LAPTOP), {
-    message: 'line 3: USER depends on itself through another line',
+t.test('lines that refer to each other are read from top to bottom', async (t) => {
+  const text = 'URL=$DB_HOST\nOLD=${PATH}\nBIN=/app:$OLD\nPATH=${BIN}\nDB_HOST=db.example';
+  t.strictSame(parseEnvFile(text, { ...LAPTOP, PATH: '/bin' }), {
+    URL: 'db.example',
+    OLD: '/bin',
+    BIN: '/app:/bin',
+    PATH: '/app:/bin',
+    DB_HOST: 'db.example',
   });
 });
+
+t.test(
+  'a circle without a value from outside is refused, and so is a bad later line',
+  async (t) => {
+    t.throws(() => parseEnvFile('Q="a\nb"\nA=$B\nB=$A', LAPTOP), { message: /^line 3: .*not set/ });
+    t.throws(() => parseEnvFile('A=$PORT\nPORT=$B', LAPTOP), { message: /^line 2: .*not set/ });
+  },
+);
 
 t.test('single quotes keep each $', async (t) => {
   t.strictSame(parseEnvFile("V='$$ $USER ${ $'", LAPTOP), { V: '$$ $USER ${ $' });

@@ -377,6 +377,16 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   const job = await client.submit({ run: { type: 'container', ...container, command }, volumes });
   t.match((await client.waitFor(job.id, LIMIT)).result, { value: 42 });
 
+  // The same is true of a file inside a read-only mount, in a job without any volume.
+  const config = join(mountable, 'config');
+  fs.mkdirSync(config);
+  fs.writeFileSync(join(config, 'c'), '0');
+  const nested = [{ source: config, target: '/v/rows/conf', readOnly: true }, ...mounts];
+  const plain = await client.submit({
+    run: { type: 'container', ...container, mounts: nested, command },
+  });
+  t.match((await client.waitFor(plain.id, LIMIT)).result, { value: 42 });
+
   // The next worker must read the files of such an instance, in order to restart it in place.
   await client.services.upsert('reader', {
     ...container,

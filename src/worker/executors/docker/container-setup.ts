@@ -28,7 +28,7 @@ import { NETWORK_NOT_FOUND } from './exits/error-outcome.js';
 import { pullImage } from './images/pull.js';
 import { refuseUncoveredVolumes } from './images/uncovered-volumes.js';
 import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './logs/output.js';
-import { type Detour, prepareDetour, whileCopying } from './mounts/detour.js';
+import { type Detour, findEnclosedFiles, prepareDetour, whileCopying } from './mounts/detour.js';
 import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
 import { prepareMounts } from './mounts/image-mounts.js';
 import type { LateMounts } from './mounts/late-mounts.js';
@@ -67,7 +67,7 @@ export class ContainerSetup {
    * them. Step 2 sets this, and it stays null if there are none.
    */
   #lateMounts: LateMounts | null = null;
-  /** Step 2 sets this too, if a file is mounted inside a read-only volume. */
+  /** Step 2 sets this too, if a file is mounted inside a read-only volume or mount. */
   #detour: Detour | null = null;
   #hasPulled = false;
   /** This changes to FALLBACK_LOG_CONFIG if the engine lacks the preferred log driver. */
@@ -178,9 +178,13 @@ export class ContainerSetup {
   }
 
   async #prepareDetour({ mounts = [] }: ContainerRun): Promise<Detour | null> {
-    const { docker, volumes } = this.#context;
-    if (!volumes.some(({ readOnly }) => readOnly) || (await docker.isPodman())) return null;
-    return prepareDetour(volumes, [...mounts, ...this.#volumeFiles], this.#assignment.epoch);
+    const { docker, volumes, detourFolders } = this.#context;
+    const files = await findEnclosedFiles(
+      [...mounts, ...this.#volumeFiles],
+      [...volumes, ...mounts],
+    );
+    if (files.length === 0 || (await docker.isPodman())) return null;
+    return prepareDetour(files, detourFolders.open(this.#assignment.epoch));
   }
 
   /** Removes the cause of a failed creation, if that is a missing log driver or image. */

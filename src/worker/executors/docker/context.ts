@@ -12,6 +12,7 @@ import type { DockerClient } from './client.js';
 import type { ExitWatch } from './exits/process-exit.js';
 import type { StopMark } from './exits/stop-marks.js';
 import type { PulledImages } from './images/cleanup.js';
+import type { DetourFolders } from './mounts/detour-folders.js';
 import type { NetworkMembership } from './networks/networks.js';
 import type { ContainerPolicy } from './policy.js';
 
@@ -19,6 +20,7 @@ import type { ContainerPolicy } from './policy.js';
 export interface AttemptContext {
   readonly docker: DockerClient;
   readonly images: PulledImages;
+  readonly detourFolders: DetourFolders;
   readonly policy: ContainerPolicy;
   readonly clock: Clock;
   readonly logger: Logger;

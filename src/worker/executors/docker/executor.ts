@@ -57,6 +57,7 @@ import { ExitWatch } from './exits/process-exit.js';
 import { renameKeepingMark, type StopMark } from './exits/stop-marks.js';
 import { PulledImages } from './images/cleanup.js';
 import { findImageDirectory } from './images/directory.js';
+import { DetourFolders } from './mounts/detour-folders.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
@@ -127,6 +128,7 @@ export class ContainerExecutor implements Executor {
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
   readonly #exits: ExitWatch;
+  readonly #detourFolders: DetourFolders;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recovered = new Map<number, { id: string; stopMark: StopMark | null }>();
   /**
@@ -157,6 +159,7 @@ export class ContainerExecutor implements Executor {
   constructor(options: ContainerExecutorOptions) {
     this.#options = options;
     this.#exits = new ExitWatch(options.clock);
+    this.#detourFolders = new DetourFolders(options.worker);
     this.#docker = new DockerClient(options.socket, options.clock);
     this.networks = new ApplicationNetworks(this.#docker, options.worker, options.logger);
     this.images = new PulledImages(this.#docker, options);
@@ -238,6 +241,7 @@ export class ContainerExecutor implements Executor {
       files,
       docker: this.#docker,
       images: this.images,
+      detourFolders: this.#detourFolders,
       policy,
       limits,
       clock,
@@ -378,6 +382,8 @@ export class ContainerExecutor implements Executor {
     if (leavesNothingBehind) this.#instanceHint.set(false);
     await this.#removeAll(containers.filter((container) => !retained.includes(container)));
     for (const path of this.#volumePaths) await pruneVolumeFiles(path, shouldKeep);
+    // Until the engine has responded, the attempts of an earlier process are not known.
+    if (isAvailable) this.#detourFolders.prune(shouldKeep);
 
     const hasEngineChanged = this.#updateEngineState(isAvailable);
     if (hasEngineChanged || hadFirewall !== this.networks.hasFirewall) this.#options.onChange();

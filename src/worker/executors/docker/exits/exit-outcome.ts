@@ -76,7 +76,7 @@ export async function toExitOutcome(
   // was killed for lack of memory.
   if (exitCode === 0 && !isOomKilled)
     return assignment.instance === undefined
-      ? succeedWith(await fetchValue(context, id), fields)
+      ? succeedWith(await fetchValue(assignment, context, id), fields)
       : createOutcome('succeeded', fields);
 
   if (!isOomKilled && !events.includes('oom'))
@@ -90,9 +90,14 @@ export async function toExitOutcome(
   return codedFailure('outOfMemory', `${reason} (exited with code ${exitCode})`, fields);
 }
 
-async function fetchValue({ docker, volumes }: AttemptContext, id: string): Promise<ValueFile> {
-  // Most jobs have no volumes, and are spared the inspection.
-  const link = volumes.length === 0 ? null : findDetourLink(await docker.inspect(id));
+async function fetchValue(
+  { run }: Assignment,
+  { docker, volumes }: AttemptContext,
+  id: string,
+): Promise<ValueFile> {
+  // Most jobs mount nothing, and are spared the inspection.
+  const hasMounts = volumes.length > 0 || (run.type === 'container' && Boolean(run.mounts?.length));
+  const link = hasMounts ? findDetourLink(await docker.inspect(id)) : null;
   return whileCopying(link, () => fetchValueFile(docker, id));
 }
 

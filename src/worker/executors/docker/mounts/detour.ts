@@ -1,20 +1,19 @@
 /**
- * Lets Docker copy files to and from a container that has a file mounted inside a read-only volume,
- * such as /data/db.ini in a `beforeRollout` task.
+ * Lets Docker copy files to and from a container that has a file mounted inside a read-only volume
+ * or mount, such as /data/db.ini in a `beforeRollout` task.
  *
  * Before each copy, some releases of Docker (28.5.2, and 29.5.1 to 29.8.1) open the mount point of
- * every mounted file for writing. Inside a read-only volume that fails, and so does the copy. The
+ * every mounted file for writing. Inside a read-only directory that fails, and so does the copy. The
  * file is therefore given the target /.quorate-detour/top/data/db.ini, where `top` is a link. That
  * link leads to the container's root, so the program finds the file in its place. Only during a copy
  * does it lead to a writable directory instead. A running container does not notice that, because
  * its mounts have already been made.
  */
-import { chmod, mkdir, rename, rm, stat, symlink } from 'node:fs/promises';
+import { chmod, rename, rm, stat, symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services/services.js';
 import type { Mount } from '../../../../model/task.js';
 import type { ContainerDetails } from '../api-types.js';
-import { getAttemptFolder } from './volume-files.js';
 
 const DETOUR_TARGET = '/.quorate-detour';
 const PREFIX = `${DETOUR_TARGET}/top`;
@@ -29,25 +28,24 @@ export interface Detour {
   readonly link: Mount;
 }
 
-/** Returns null unless one of `mounts` is a file inside a read-only volume. */
-export async function prepareDetour(
-  volumes: readonly Mount[],
+/** Returns those of `mounts` that are files inside a read-only entry of `outerMounts`. */
+export async function findEnclosedFiles(
   mounts: readonly Pick<Mount, 'source' | 'target'>[],
-  epoch: number,
-): Promise<Detour | null> {
-  const readOnlyVolumes = volumes.filter(({ readOnly }) => readOnly);
+  outerMounts: readonly Mount[],
+): Promise<Detour['files']> {
   const files = [];
   for (const mount of mounts) {
-    if (!readOnlyVolumes.some(({ target }) => isWithin(mount.target, target))) continue;
+    const encloses = (outer: Mount): boolean =>
+      outer !== mount && outer.readOnly && isWithin(mount.target, outer.target);
+    if (!outerMounts.some(encloses)) continue;
     const stats = await stat(mount.source).catch(() => null);
     if (stats?.isDirectory() === false) files.push(mount);
   }
+  return files;
+}
 
-  const [anyVolume] = readOnlyVolumes;
-  if (anyVolume === undefined || files.length === 0) return null;
-
-  const source = join(getAttemptFolder(anyVolume, epoch), 'detour');
-  await mkdir(source, { recursive: true, mode: 0o700 });
+/** Creates the link in the directory `source`, which must belong to this container alone. */
+export async function prepareDetour(files: Detour['files'], source: string): Promise<Detour> {
   await chmod(source, 0o755);
   await pointLink(source, TO_ROOT);
   return { files, link: { source, target: DETOUR_TARGET, readOnly: true } };

@@ -21,7 +21,7 @@ export interface VolumeFile extends ResolvedFile {
 /** The folder beside a volume that holds one directory for each attempt, named by its epoch. */
 const getFolder = (volumePath: string): string => join(dirname(volumePath), 'files');
 
-export const getAttemptFolder = (volume: Mount, epoch: number): string =>
+const getAttemptFolder = (volume: Mount, epoch: number): string =>
   join(getFolder(volume.source), `${epoch}`);
 
 /** The files of an attempt that lie in one of its volumes. */

@@ -220,6 +220,8 @@ t.test('causes', { timeout: 900_000 }, async (t) => {
 
     t.equal((await page.goto(new URL('/taks', page.url()).href))?.status(), 404);
     await page.getByText('There is no such view.').waitFor();
+    await page.goto(new URL('/100%', page.url()).href);
+    await page.getByText('There is no such view.').waitFor();
     await page.goto(new URL('/v1/taks', page.url()).href);
     await page.getByText('routeNotFound').waitFor();
   });

@@ -72,8 +72,9 @@ export function registerDashboard(app: FastifyInstance, count: (status: number) 
 
 /** Sends the page for an address that does not exist, so that the page can say so. */
 export function sendNotFoundPage(reply: FastifyReply): void {
+  const page = readAsset('index.html');
   const headers = { ...HEADERS, 'content-type': 'text/html; charset=utf-8' };
-  void reply.code(404).headers(headers).send(readAsset('index.html'));
+  void reply.code(404).headers(headers).send(page);
 }
 
 /** Reads a file of the build of src/dashboard. */

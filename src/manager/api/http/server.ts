@@ -10,6 +10,7 @@ import type { Server, Socket } from 'node:net';
 import type { Server as TlsServer } from 'node:tls';
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
 import type { WallTime } from '../../../model/time.js';
+import { asksForPage } from '../../../protocol/dashboard-pages.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { FORWARDED_HEADER } from '../../../protocol/routes.js';
 import { type Clock, sleep } from '../../../shared/clock.js';
@@ -25,7 +26,7 @@ import { registerBodies } from './bodies.js';
 import { limitBodies } from './body-budget.js';
 import { Connections } from './connections.js';
 import type { RequestContext } from './context.js';
-import { registerDashboard } from './dashboard.js';
+import { registerDashboard, sendNotFoundPage } from './dashboard.js';
 import { closeIfBodyIsLarge } from './errors.js';
 import { EventStreams } from './events.js';
 import { type OperationsOptions, registerOperations } from './health-and-metrics.js';
@@ -226,7 +227,16 @@ function createApp(
     exposeHeadRoutes: false,
     routerOptions: { maxParamLength: 1024, ignoreTrailingSlash: false },
     clientErrorHandler: (error, socket) => connections.onInvalidRequest(error, socket as Socket),
-    frameworkErrors: fail,
+    // The router refuses an address such as /tasks/100% before any hook runs, and catches nothing.
+    frameworkErrors(error, request, reply) {
+      const { method, url, headers } = request;
+      if (!asksForPage(method, url, headers.accept)) return fail(error, request, reply);
+      try {
+        sendNotFoundPage(reply);
+      } catch (missingPage) {
+        fail(missingPage, request, reply);
+      }
+    },
   });
 }
 

@@ -72,6 +72,19 @@ t.test('the address of every page can be loaded, and no other', async (t) => {
   isProblem(t, await sendRequest(base, 'POST', '/queues/a'), 'methodNotAllowed', /use GET, HEAD/);
 });
 
+t.test('a browser gets the page for an address with a broken percent escape', async (t) => {
+  const { server, base } = await serve();
+  t.teardown(() => server.close());
+  const { text } = await sendRequest(base, 'GET', '/');
+  const browse = (path: string) =>
+    sendRequest(base, 'GET', path, undefined, { accept: 'text/html' });
+
+  for (const path of ['/tasks/100%', '/%zz', '/queues/%E0%A4'])
+    t.match(await browse(path), { status: 404, text }, path);
+  isProblem(t, await browse('/v1/tasks/%zz'), 'invalidRequest', /%zz/);
+  isProblem(t, await sendRequest(base, 'GET', '/tasks/%zz'), 'invalidRequest', /%zz/);
+});
+
 /** Fetches a file with gzip, checks that it expands to `text`, and returns its compressed size. */
 async function getCompressedBytes(base: string, path: string, text: string): Promise<number> {
   const zipped = await new Promise<Buffer>((resolve, reject) => {

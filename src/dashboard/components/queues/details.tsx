@@ -184,7 +184,7 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
   const {
     concurrency,
     rateLimit,
-    limitedBy,
+    limitedBy = null,
     perGroup,
     ordered,
     maxPending,

@@ -8,9 +8,8 @@ import { hasBegun } from '../../../model/tasks/attempts.js';
 import { isCondition, matchesCondition } from '../../../model/tasks/condition.js';
 import { isJob } from '../../../model/tasks/kind.js';
 import type { BodyOf } from '../../../protocol/http.js';
-import { MISSING_BULK_ROUTE } from '../../../protocol/routes/tasks.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { ApiError, callApi } from '../../api.js';
+import { callApi } from '../../api.js';
 import { type Caller, toRights } from '../../rights.js';
 import { clusterNow } from '../../text.js';
 import { isRejectedRepeat, write } from '../../write.js';
@@ -77,12 +76,7 @@ export const RUN_NOW: TaskAction = {
     { state: 'pending', pendingReason: 'backoff' },
   ],
   appliesTo: (task) => isDelayed(task) && isJob(task),
-  callBulk: (body, signal) =>
-    write('updateTasks', { body: { ...body, runAt: 'now' } }, signal).catch((error: ApiError) => {
-      throw error.code === 'methodNotAllowed'
-        ? new ApiError('upgradeUnfinished', MISSING_BULK_ROUTE)
-        : error;
-    }),
+  callBulk: (body, signal) => write('updateTasks', { body: { ...body, runAt: 'now' } }, signal),
 };
 
 export async function runNow(id: string): Promise<TaskView> {

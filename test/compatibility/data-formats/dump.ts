@@ -7,8 +7,8 @@ import { findTask, nodeView, taskView } from '../../../src/cluster/queries/views
 import { ENTITY_KINDS, readLogical } from '../../../src/cluster/state/entities.js';
 import { toQueueRecord } from '../../../src/cluster/state/queues/table.js';
 import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
-import { readEntry } from '../../../src/cluster/state/steps/records.js';
-import type { RecordLookup } from '../../../src/cluster/state/tasks/finished.js';
+import { countRows, readEntry, readRow, TABLES } from '../../../src/cluster/state/steps/records.js';
+import { findRemains, type RecordLookup } from '../../../src/cluster/state/tasks/finished.js';
 import { readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
 import { readPayload } from '../../../src/cluster/state/tasks/payloads.js';
 import { parseAddressBook } from '../../../src/manager/membership/address-book.js';
@@ -34,7 +34,7 @@ function listEntities(state: ClusterState): Record<string, string[]> {
   );
 }
 
-/** The entries and the stream of each task that has a history. These are kept only on disk. */
+/** The entries, rows and stream of each task that has a history. These are kept only on disk. */
 function listHistories(state: ClusterState, lookup: RecordLookup, ids: Iterable<TaskId>): object {
   const reader = { state, lookup };
   const histories: Record<string, object> = {};
@@ -46,7 +46,11 @@ function listHistories(state: ClusterState, lookup: RecordLookup, ids: Iterable<
     const entries = Array.from({ length: header.length }, (_, at) => readEntry(reader, header, at));
     const start = { part: 0, position: 0 };
     const { segments } = readSegments(reader, header, start, Number.POSITIVE_INFINITY);
-    histories[id] = { entries, segments };
+    const tables = TABLES.map((table) => {
+      const length = countRows(header, table);
+      return [table, Array.from({ length }, (_, at) => readRow(reader, header, table, at))];
+    });
+    histories[id] = { header, entries, segments, rows: Object.fromEntries(tables) };
   }
   return histories;
 }
@@ -114,6 +118,9 @@ export async function dumpDirectory(directory: string): Promise<unknown> {
       // No view shows the links, although they decide what dependent tasks will do.
       links: Object.fromEntries(
         [...ids].map((id) => [id, findTask(state, id, finished)?.own.links]),
+      ),
+      erased: [...ids].filter(
+        (id) => findRemains({ state, lookup: finished }, id)?.status.isErased,
       ),
       histories: listHistories(state, finished, ids),
       nodes: Object.fromEntries([...state.nodes.values()].map((node) => [node.id, nodeView(node)])),

@@ -16,8 +16,10 @@ import { EVENT_LOG_KEY, FINISHED_RANGE } from '../../../src/cluster/codec/record
 import { EVENT_ACTIONS, isCommandType } from '../../../src/cluster/commands/table.js';
 import { openBackup } from '../../../src/manager/backups/file.js';
 import { decryptCas, restore } from '../../../src/manager/bootstrap/restore.js';
+import { newToken } from '../../../src/manager/keys/token.js';
 import { startManager } from '../../../src/manager/manager.js';
 import { HANDED_BACK } from '../../../src/model/tasks/prefetch.js';
+import { isOlderRelease } from '../../../src/model/util/compare-releases.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
@@ -27,6 +29,7 @@ import { configOf, founded } from '../../support/manager/bootstrapped.js';
 import { waitUntil } from '../../support/wait.js';
 import { FIXTURES, listReleased, unpack as unpackArchive } from './archives.js';
 import { dumpDirectory } from './dump.js';
+import { checkExactValues } from './exact-values.js';
 import { writeFixtures } from './make.js';
 
 const scratch = mkdtempSync(join(tmpdir(), 'quorate-own-'));
@@ -38,6 +41,8 @@ interface Dump {
   /** The types of the commands that are only in the log. */
   readonly replayed: readonly string[];
   readonly entities: Readonly<Record<string, readonly string[]>>;
+  /** The deleted tasks of which other tasks still need a part. */
+  readonly erased: readonly string[];
   readonly numbers: { readonly nowMs: number };
   readonly access: { readonly cas: readonly unknown[] };
 }
@@ -47,6 +52,29 @@ const unpack = (t: Test, set: string, directory: string): string =>
 
 const readDump = (set: string, directory: string): Dump =>
   JSON.parse(gunzipSync(readFileSync(join(set, `${directory}.json.gz`))).toString()) as Dump;
+
+/** Resolves when the manager leads. */
+async function startManagerOn(t: Test, set: string, directory: string) {
+  const anywhere = { host: '127.0.0.1', port: 0 };
+  const { nowMs } = readDump(set, directory).numbers;
+  const startedMs = systemClock.nowMs();
+  const manager = await startManager(
+    {
+      ...configOf(founded(1), 1, { clusterId: 'old' }),
+      directory: unpack(t, set, directory),
+      listen: { peer: anywhere, api: anywhere },
+    },
+    // Pretend that only a minute has passed, or everything with a due time would fire.
+    {
+      logger: silentLogger,
+      clock: { ...systemClock, wallMs: () => nowMs + 60_000 + systemClock.nowMs() - startedMs },
+    },
+  );
+  t.teardown(() => manager.stop());
+
+  await waitUntil('it leads', () => manager.replica.leadership !== null);
+  return manager;
+}
 
 t.test('no release has been dropped', async (t) => {
   t.same(listReleased().slice(0, 2), ['0.12.0', '0.13.0']);
@@ -158,6 +186,39 @@ t.test('a new set has the records of a probation', async (t) => {
   );
 });
 
+t.test('a new set has the records of cluster version 11', async (t) => {
+  const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
+  const additions = [
+    '"rulesVersion":11',
+    '"kind":"Date"',
+    '"kind":"Buffer"',
+    '"scalar":',
+    '"classes":',
+    'x'.repeat(200),
+    '"kept":{"ranges":',
+    '"isRewind":true',
+    '"chunkMark":',
+    'InvalidResultError',
+    '"controlsQueues":true',
+    '"revokedRevision":',
+    '"updates":',
+    '"limitedBy":"limited"',
+    '"disposable":',
+    '"allowsUnisolated":true',
+    '"failedVersions":[2]',
+    '"stdoutMasked":true',
+    '"outputHasGap":true',
+    '"successes":[["split",',
+    '"logs":[[',
+  ];
+
+  t.same(
+    additions.filter((text) => !stored.includes(text)),
+    [],
+  );
+  t.ok(readDump(ownSet, 'stopped').erased.includes('deleted-parent'));
+});
+
 for (const set of [ownSet, ...listReleased().map((name) => join(FIXTURES, name))]) {
   const name = basename(set);
   for (const directory of ['stopped', 'killed', 'recovered', 'restored']) {
@@ -204,25 +265,7 @@ for (const set of [ownSet, ...listReleased().map((name) => join(FIXTURES, name))
   );
 
   t.test(`${name}: a manager runs on its directory`, async (t) => {
-    const anywhere = { host: '127.0.0.1', port: 0 };
-    const { nowMs } = readDump(set, 'stopped').numbers;
-    const startedMs = systemClock.nowMs();
-    const manager = await startManager(
-      {
-        ...configOf(founded(1), 1, { clusterId: 'old' }),
-        directory: unpack(t, set, 'stopped'),
-        listen: { peer: anywhere, api: anywhere },
-      },
-      // Pretend that only a minute has passed, or everything with a due time would fire.
-      {
-        logger: silentLogger,
-        clock: { ...systemClock, wallMs: () => nowMs + 60_000 + systemClock.nowMs() - startedMs },
-      },
-    );
-    t.teardown(() => manager.stop());
-
-    const { replica } = manager;
-    await waitUntil('it leads', () => replica.leadership !== null);
+    const { replica } = await startManagerOn(t, set, 'stopped');
     // Every set has this name, and a task with the id `assigned`, which conflicts with the submit
     // below.
     t.equal(replica.state.settings.name, 'Shop');
@@ -238,4 +281,17 @@ for (const set of [ownSet, ...listReleased().map((name) => join(FIXTURES, name))
       [{ code: 'taskConflict' }, { code: 'submitted' }, { code: 'registered' }],
     );
   });
+
+  const hasExactValues = set === ownSet || !isOlderRelease(name, '0.14.0');
+  for (const directory of hasExactValues ? ['stopped', 'killed'] : [])
+    t.test(`${name}, ${directory}: a handler gets the dates and bytes of its steps`, async (t) => {
+      const { replica, apiAddress } = await startManagerOn(t, set, directory);
+      const { text, token } = newToken(
+        systemRandom,
+        { clusterId: 'old', caFingerprint: null },
+        { role: 'admin', name: 'reader', createdAt: 1, expiresAt: null },
+      );
+      await replica.propose([{ type: 'putToken', token }], 1000);
+      await checkExactValues(t, apiAddress, text);
+    });
 }

@@ -9,6 +9,7 @@ import {
   Worker,
 } from '../../../src/worker/index.js';
 import { waitUntil } from '../../support/wait.js';
+import { playTaskRulesStory, taskRuleHandlers } from './task-rules-story.js';
 
 const LATER = '100d';
 const DEPLOY_KEY = { key: 'deploy', onConflict: 'replace' } as const;
@@ -99,7 +100,7 @@ export async function playSdkStory(address: string, directory: string): Promise<
   const worker = new Worker({
     nodeId: 'application',
     managers,
-    handlers,
+    handlers: { ...handlers, ...taskRuleHandlers },
     exec: false,
     containers: false,
     devices: { gpu: [] },
@@ -116,6 +117,7 @@ export async function playSdkStory(address: string, directory: string): Promise<
     await addStream(client);
     await addAbortedSteps(client);
     await addSagas(client);
+    await playTaskRulesStory(client as QuorateClient);
     await addVolumes(client);
     await addSecrets(client);
     await addDeployments(client);

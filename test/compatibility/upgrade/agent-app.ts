@@ -1,7 +1,6 @@
 /** An application that embeds the agent of its machine. Its parent calls its client by messages. */
 import { join } from 'node:path';
-import handlers from './handlers.js';
-import sagaHandlers from './saga-handlers.js';
+import handlers from './all-handlers.js';
 
 export interface Call {
   readonly id: number;
@@ -13,7 +12,7 @@ export interface Call {
 const { startAgent } = await import(join(import.meta.dirname, 'quorate/dist/lib/agent.js'));
 const { client, failed, close } = await startAgent({
   dataDir: join(import.meta.dirname, 'data'),
-  handlers: { ...handlers, ...sagaHandlers },
+  handlers,
   manager: { upgradeAfter: process.argv[2] },
 });
 

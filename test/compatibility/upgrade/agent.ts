@@ -10,6 +10,7 @@ import { waitFor } from '../../support/wait.js';
 import type { Call } from './agent-app.js';
 import { Machine, type Release, readReleaseNumber, toOtherRelease } from './machine.js';
 import { readSagaFile, SagaWorkload } from './saga-workload.js';
+import { readValueFile, ValueWorkload } from './value-workload.js';
 import { Workload } from './workload.js';
 
 t.setTimeout(0);
@@ -54,6 +55,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   let app = await start('1d');
   const work = new Workload(folder, toRemoteClient(app));
   const sagas = new SagaWorkload(work.client, () => readSagaFile(folder));
+  const values = new ValueWorkload(work.client, () => readValueFile(folder));
   const listNodes = async () => (await work.client.nodes.list()).map(({ id }) => id);
   const nodes = await waitFor('the node', async () => {
     const ids = await listNodes();
@@ -68,6 +70,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
       app = await start(upgradeAfter);
       work.client = toRemoteClient(app);
       sagas.client = work.client;
+      values.client = work.client;
       await work.addLoad();
       if (overlaps) await stop(previous);
     });
@@ -76,9 +79,11 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   const changeRelease = async (release: Release, upgradeAfter: string): Promise<void> => {
     await work.startEndless(toOtherRelease(release));
     await sagas.begin(toOtherRelease(release));
+    await values.begin(toOtherRelease(release), 'loose');
     machine.install(release);
     await restart(upgradeAfter);
     await sagas.resume(t);
+    await values.advance(t, release);
     await work.enterStage(t, release);
     t.match(await work.client.cluster.get(), { version: readReleaseNumber(release) });
   };
@@ -92,8 +97,13 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     return clusterVersion.number === getNewestVersion(VERSIONS);
   });
 
+  await values.begin('new', 'exact');
+  await values.advanceKeptRuns(t);
+
   // The agent must also come back from the records of the new cluster version.
   await restart('1s');
+  await values.advance(t, 'new');
+  await values.finish(t);
   await work.drainAndJudge(t);
   if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');
   const crashed = (await work.client.nodes.list()).filter(({ crashes }) => crashes !== undefined);

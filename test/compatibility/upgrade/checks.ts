@@ -8,7 +8,7 @@ export const listParts: ListParts = () => [
     tier: 'gate',
     guards: [...REPLICATION, 'test/compatibility/upgrade', 'bench/baseline'],
     command: ['bash', 'test/compatibility/upgrade/run.sh'],
-    tools: [...DOCKER, ...MACHINES, 'traefik', 'pebble', 'minio', 'git'],
+    tools: [...DOCKER, ...MACHINES, 'traefik', 'pebble', 'minio', 'chromium', 'git'],
     variables: ['BASE', 'BASE_BUILD', 'OLDEST_BUILD'],
   },
 ];

@@ -12,6 +12,7 @@
  *   sagas fail, on purpose.
  * - Each step of a failed saga is undone once, in reverse order. Nothing is undone in a saga that
  *   succeeds, or up to an irreversible step.
+ * - A task gets the dates and bytes of its steps in the same form from its beginning to its end.
  * - An effect repeats only after an attempt that the restart of its worker has interrupted.
  * - No period has more starts than its rate limit allows.
  * - No submit and no request to the application fails. Traefik does not retry.
@@ -39,6 +40,7 @@ import { type Release, readReleaseNumber } from './machine.js';
 import { checkTasks, startCopy } from './restored-copy.js';
 import type { Stage } from './stage.js';
 import { Submitter } from './submitter.js';
+import { readValueFile, ValueWorkload } from './value-workload.js';
 import { repeat, Workload } from './workload.js';
 
 t.setTimeout(0);
@@ -133,6 +135,7 @@ async function checkUpgrade(t: Test): Promise<void> {
   let visits = Number(await untilServed('/web'));
 
   const work = new Workload(folder, clients.old);
+  const values = new ValueWorkload(clients.old, () => readValueFile(folder));
   const loads = {
     'rounds of submits': repeat(t, 500, () => work.addLoad()),
     'requests to programs': repeat(t, 50, () => get(`${url}/site`)),
@@ -159,9 +162,12 @@ async function checkUpgrade(t: Test): Promise<void> {
   for (const release of ['new', 'old', 'new'] as const) {
     const previous = release === 'new' ? 'old' : 'new';
     for (const { name } of nodes) await work.startEndless(previous, name);
+    await values.begin(previous, 'loose');
     await changeManagers(t, upgrade, release);
+    await values.advance(t, previous);
     await checkFeatures({ managers: release, worker: previous, isFinished: false });
     for (const node of nodes) await changeWorker(t, upgrade, node, release);
+    await values.advance(t, release);
 
     work.client = clients[release];
     if (release === 'old')
@@ -174,7 +180,10 @@ async function checkUpgrade(t: Test): Promise<void> {
     await verify(t, upgrade, `all is ${release}, and the application was updated`);
   }
 
+  await values.begin('new', 'loose');
   await finish(t, upgrade);
+  await values.begin('new', 'exact');
+  await values.advance(t, 'new');
   await applyFiles();
 
   // Old clients and workers must also work with the new cluster version.
@@ -201,6 +210,8 @@ async function checkUpgrade(t: Test): Promise<void> {
   for (const { name } of nodes)
     t.equal((await clients.new.nodes.get(name)).crashes, undefined, 'a restart is no crash');
 
+  await values.advance(t, 'new');
+  await values.finish(t);
   await lastingFeatures.cleanUp();
   await work.drainAndJudge(t);
 

@@ -41,7 +41,14 @@ export async function startDeployment(t: Test) {
     return node.startWorker([
       ...[main, 'worker', '--managers', cluster.addresses.join(), ...cluster.tlsArgs('worker')],
       ...['--config', devNull, '--data-dir', join(folder, 'data'), '--log-level', 'warn'],
-      ...['--handlers', join(folder, 'handlers.js'), '--slots', `${SLOTS}`, '--exec-user', 'root'],
+      ...[
+        '--handlers',
+        join(folder, 'all-handlers.js'),
+        '--slots',
+        `${SLOTS}`,
+        '--exec-user',
+        'root',
+      ],
     ]);
   };
 

@@ -52,6 +52,13 @@ export default {
   emits: (chunk: string, { step }: HandlerContext) =>
     step('answer', ({ emit }) => emit(chunk), { maxAttempts: 1 }),
 
+  /** Its first attempt fails after a checkpoint, from which the second attempt continues. */
+  async translates(_: unknown, { emit, attempt, setCheckpoint }: HandlerContext) {
+    emit(`page ${attempt}`);
+    await setCheckpoint('page', attempt, { keepChunks: true });
+    if (attempt === 1) throw new Error('cut off');
+  },
+
   /** The first try of its step times out. */
   async timesOut(_: unknown, context: HandlerContext) {
     await context.step('first', async ({ signal }) => {

@@ -1,6 +1,7 @@
 /**
- * The previous release's `quorate cluster apply` creates a cluster on machines with systemd. This
- * build's command takes that cluster up, back and up again, while sagas keep coming.
+ * The previous release's `quorate cluster apply` creates a cluster on machines with systemd. That
+ * cluster then goes up, back and up again, while sagas keep coming, and tasks with dates and bytes
+ * wait.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -17,15 +18,32 @@ import {
   toOtherRelease,
 } from './machine.js';
 import { SagaWorkload } from './saga-workload.js';
+import { ValueWorkload } from './value-workload.js';
 import { repeat } from './workload.js';
+
+/** The release of the command on the user's computer, and the release that the command installs. */
+const CHANGES = [
+  ['old', 'new'],
+  ['new', 'old'],
+  ['new', 'new'],
+] as const;
+
+const copyModule = (file: string): string => `cat > /srv/shop/${file} <<'END'
+${readFileSync(join(import.meta.dirname, file), 'utf8')}
+END`;
 
 const PREPARE = `#!/bin/sh -e
 mkdir -p /srv/shop
 install -m 666 /dev/null /srv/saga-effects
+install -m 666 /dev/null /srv/value-effects
 ln -s /opt/quorate/current/node_modules/quorate /srv/shop/quorate
 echo '{ "type": "module" }' > /srv/shop/package.json
+${copyModule('saga-handlers.js')}
+${copyModule('value-handlers.js')}
 cat > /srv/shop/handlers.js <<'END'
-${readFileSync(join(import.meta.dirname, 'saga-handlers.js'), 'utf8')}
+import sagaHandlers from './saga-handlers.js';
+import valueHandlers from './value-handlers.js';
+export default { ...sagaHandlers, ...valueHandlers };
 END
 `;
 
@@ -71,10 +89,6 @@ await runInBed(async (bed) => {
     t.match(await apply('new', 'old'), UNCHANGED);
   });
 
-  await t.test('the old command refuses the renamed package, as the guide says', async (t) => {
-    t.match(await apply('old', 'new'), { code: 2, stderr: containing('is not a release') });
-  });
-
   const login = JSON.parse(readFileSync(join(bed.home, '.config/quorate/contexts.json'), 'utf8'));
   const { QuorateClient } = await importSdk('old');
   const client = new QuorateClient({
@@ -83,28 +97,36 @@ await runInBed(async (bed) => {
   });
 
   // Each saga stays on one node, so the order of its effects is that of one machine's file.
-  const readEffects = () =>
+  const readEffects = (file: string) =>
     machines
-      .map(({ pid }) => readFileSync(`/proc/${pid}/root/srv/saga-effects`, 'utf8'))
+      .map(({ pid }) => readFileSync(`/proc/${pid}/root/srv/${file}`, 'utf8'))
       .map((text) => text.slice(0, text.lastIndexOf('\n') + 1))
       .join('');
-  const sagas = new SagaWorkload(client, readEffects);
+  const sagas = new SagaWorkload(client, () => readEffects('saga-effects'));
+  const values = new ValueWorkload(client, () => readEffects('value-effects'));
 
   await t.test('the cluster goes up, back and up again', async (t) => {
     const stopLoad = repeat(t, 1000, () => Promise.all(nodes.map((node) => sagas.addLoad(node))));
 
-    for (const release of ['new', 'old', 'new'] as const) {
+    for (const [command, release] of CHANGES) {
       await Promise.all(nodes.map((node) => sagas.begin(toOtherRelease(release), node)));
-      t.match(await apply('new', release), { code: 0, stderr: '' });
+      await values.begin(toOtherRelease(release), 'loose');
+      t.match(await apply(command, release), { code: 0, stderr: '' });
       for (const version of await runEverywhere('quorate --version'))
         t.match(version, containing(readReleaseNumber(release)));
       await sagas.resume(t);
+      await values.advance(t, release);
 
       t.match(await apply(release, release), UNCHANGED);
       t.match(await run(release, 'verify'), { code: 0 });
     }
 
+    await values.begin('new', 'loose');
     t.match(await run('new', 'upgrade', 'finish'), { code: 0 });
+    await values.begin('new', 'exact');
+    await values.advance(t, 'new');
+    await values.finish(t);
+
     const { count, errors } = await stopLoad();
     t.same(errors.slice(0, 10), [], `${errors.length} of ${count} rounds of submits have failed`);
     await sagas.judgeLoad(t);

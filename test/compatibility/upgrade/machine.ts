@@ -25,6 +25,14 @@ export const importSdk = (release: Release): Promise<typeof Sdk> =>
 export const readReleaseNumber = (release: Release): string =>
   JSON.parse(readFileSync(join(BUILDS[release], 'package.json'), 'utf8')).version;
 
+const USER_CODE = [
+  'handlers.js',
+  'saga-handlers.js',
+  'value-handlers.js',
+  'all-handlers.js',
+  'agent-app.js',
+];
+
 /** A folder with an installed package and the user's code. It begins with the old release. */
 export class Machine {
   readonly folder: string;
@@ -37,8 +45,7 @@ export class Machine {
     this.main = join(this.folder, 'quorate/dist/bin/quorate.js');
     mkdirSync(this.folder);
     writeFileSync(join(this.folder, 'package.json'), '{ "type": "module" }');
-    for (const file of ['handlers.js', 'saga-handlers.js', 'agent-app.js'])
-      cpSync(join(import.meta.dirname, file), join(this.folder, file));
+    for (const file of USER_CODE) cpSync(join(import.meta.dirname, file), join(this.folder, file));
     this.install('old');
   }
 

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { QuorateClient, type TaskView } from '../../../src/client/index.js';
+import { NO_RESULT } from '../../../src/model/task.js';
 import { CLI, startCli, temporary } from '../../support/e2e/cluster.js';
 import type { Test } from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
@@ -32,9 +33,12 @@ export async function startCopy(t: Test, file: string, ...flags: string[]) {
 /** `before` was listed before the backup began, so an unfinished task may have moved on since. */
 export async function checkTasks(t: Test, copy: QuorateClient, before: readonly TaskView[]) {
   const restored = new Map((await copy.listTasks()).map((task) => [task.id, task]));
-  // The state and the result are compared only if the original task had finished.
-  const describe = (task: TaskView | undefined, { finishedAt }: TaskView): string =>
-    JSON.stringify([task?.run, task?.labels, finishedAt !== null && [task?.state, task?.result]]);
+  // The state and the result are compared only if the original task had finished. A result of the
+  // previous release lacks the newer fields, which the copy must show with their defaults.
+  const describe = (task: TaskView | undefined, { finishedAt }: TaskView): string => {
+    const ending = finishedAt !== null && [task?.state, { ...NO_RESULT, ...task?.result }];
+    return JSON.stringify([task?.run, task?.labels, ending]);
+  };
   const differing = before.filter(
     (task) => describe(restored.get(task.id), task) !== describe(task, task),
   );

@@ -18,5 +18,5 @@ run_tests() { node --enable-source-maps --test --test-reporter=./dist/test/runne
 SEEDS=1..20 run_tests dist/test/simulation/restarts/restarts.long.js
 # These two tests spend most of their time waiting, so they can share the machine.
 run_tests --test-concurrency=2 dist/test/compatibility/upgrade/{store,stalled-queue}.js
-run_tests --test-concurrency=1 dist/test/compatibility/upgrade/{skipping,joining,backup,timelines,agent,sagas,rollout,cluster,installer}.js
+run_tests --test-concurrency=1 dist/test/compatibility/upgrade/{skipping,joining,backup,timelines,agent,sagas,new-rules,dashboard,rollout,cluster,installer}.js
 node dist/test/chaos/upgrade.js --base "$BASE_BUILD" "$@"

@@ -1,0 +1,165 @@
+/**
+ * Tasks whose steps hold dates and bytes. A task must get its values in the same form in every round,
+ * whichever releases have stored and read them. Their effects in a file decide the test.
+ */
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { QuorateClient } from '../../../src/client/index.js';
+import type { Test } from '../../support/exact-tap.js';
+import { type Release, readReleaseNumber } from './machine.js';
+import type { ValueEffect } from './value-handlers.js';
+import { poll } from './workload.js';
+
+/** A task has exact values only if it has begun on a new worker after the upgrade was finished. */
+const FORMS = {
+  loose: [
+    "{ at: '1970-01-01T00:00:00.000Z', file: { type: 'Buffer', data: [ 0, 255 ] }, samples: [ -1, 2 ] }",
+    'Uint8Array(2) [ 0, 255 ]',
+    'null',
+  ],
+  exact: [
+    '{ at: 1970-01-01T00:00:00.000Z, file: <Buffer 00 ff>, samples: Int16Array(2) [ -1, 2 ] }',
+    '<Buffer 00 ff>',
+    'undefined',
+  ],
+};
+type Rule = keyof typeof FORMS;
+
+/** With this many steps, a new worker keeps the handler's run while the task waits. */
+const LONG_HISTORY = 40;
+/** The garbage collector may take a kept run at any time, so one replay proves nothing. */
+const MAX_ROUNDS_UNTIL_KEPT = 10;
+
+interface Diary {
+  readonly id: string;
+  readonly rule: Rule;
+  readonly isLong: boolean;
+  /** The release on which each round must have run. */
+  readonly rounds: Release[];
+}
+
+/** Reads the effects of all machines below `folder`. */
+export function readValueFile(folder: string): string {
+  const path = join(folder, 'value-effects');
+  return existsSync(path) ? readFileSync(path, 'utf8') : '';
+}
+
+export class ValueWorkload {
+  client: QuorateClient;
+  readonly #readFile: () => string;
+  readonly #diaries: Diary[] = [];
+
+  constructor(client: QuorateClient, readFile: () => string) {
+    this.client = client;
+    this.#readFile = readFile;
+  }
+
+  #listEffects({ id }: Diary): ValueEffect[] {
+    const lines = this.#readFile().split('\n').slice(0, -1);
+    const effects: ValueEffect[] = lines.map((line) => JSON.parse(line));
+    return effects.filter(({ taskId }) => taskId === id).sort((a, b) => a.round - b.round);
+  }
+
+  #untilSuspended({ id, rounds }: Diary): Promise<unknown> {
+    return poll(`round ${rounds.length} of ${id}`, async () => {
+      const checkpoints = await this.client.listCheckpoints(id);
+      const { state, pendingReason, result } = await this.client.getTask(id);
+      if (state === 'failed') throw new Error(`${id} has failed: ${result?.error}`);
+      const isWaiting = checkpoints.some(({ name }) => name === `after ${rounds.length}`);
+      return isWaiting && pendingReason === 'suspended';
+    });
+  }
+
+  #signal({ id, rounds }: Diary, value: unknown = Uint8Array.of(0, 255)): Promise<unknown> {
+    return this.client.signal(id, `after ${rounds.length}`, value);
+  }
+
+  async #playRound(diary: Diary, release: Release): Promise<void> {
+    await this.#signal(diary);
+    diary.rounds.push(release);
+    await this.#untilSuspended(diary);
+  }
+
+  /** Starts a short and a long task. The workers that can take them must run `release`. */
+  async begin(release: Release, rule: Rule): Promise<void> {
+    const beginOne = async (isLong: boolean): Promise<void> => {
+      const { id } = await this.client.submit('diary', isLong ? LONG_HISTORY : 0);
+      const diary = { id, rule, isLong, rounds: [release] };
+      this.#diaries.push(diary);
+      await this.#untilSuspended(diary);
+    };
+    await Promise.all([false, true].map(beginOne));
+  }
+
+  /** Plays one more round of each task. The workers that can take them must run `release`. */
+  async advance(t: Test, release: Release): Promise<void> {
+    const advanceOne = async (diary: Diary): Promise<void> => {
+      if (diary.rule === 'loose' || release === 'new') return this.#playRound(diary, release);
+
+      await this.#signal(diary);
+      await poll(`${diary.id} to avoid the old worker`, async () =>
+        JSON.stringify(await this.client.explain(diary.id)).includes('workerOutdated'),
+      );
+    };
+    await Promise.all(this.#diaries.map(advanceOne));
+    this.#judge(t, `a round on the ${release} release`);
+  }
+
+  /** Plays the long tasks on new workers, until each task has continued without a replay. */
+  async advanceKeptRuns(t: Test): Promise<void> {
+    const isKept = async (diary: Diary): Promise<boolean> => {
+      for (let count = 0; count < MAX_ROUNDS_UNTIL_KEPT; count++) {
+        const before = this.#listEffects(diary).at(-1);
+        await this.#playRound(diary, 'new');
+        if (this.#listEffects(diary).at(-1)?.runId === before?.runId) return true;
+      }
+      return false;
+    };
+
+    const kept = await Promise.all(this.#diaries.filter(({ isLong }) => isLong).map(isKept));
+    t.same([...new Set(kept)], [true], `${kept.length} long handlers continue without a replay`);
+    this.#judge(t, 'the rounds of kept runs');
+  }
+
+  /** Lets every task end. A new worker must be available. */
+  async finish(t: Test): Promise<void> {
+    const finishOne = async (diary: Diary) => {
+      await this.#signal(diary, 'end');
+      const { state, result, attempts } = await this.client.waitFor(diary.id, { timeout: '5m' });
+      const failures = attempts.filter(({ outcome }) => outcome === 'failed' || outcome === 'lost');
+      return { state, value: result?.value, failures };
+    };
+
+    t.same(
+      await Promise.all(this.#diaries.map(finishOne)),
+      this.#diaries.map(({ rounds }) => ({
+        state: 'succeeded',
+        value: rounds.length,
+        failures: [],
+      })),
+    );
+    this.#judge(t, 'the end');
+  }
+
+  /** Each step must have run once, on the expected release, and must have seen only its task's forms. */
+  #judge(t: Test, what: string): void {
+    const found = this.#diaries.map((diary) => {
+      const effects = this.#listEffects(diary);
+      return {
+        id: diary.id,
+        steps: effects.map(({ name, round, version }) => `${name} ${round} on ${version}`),
+        forms: [...new Set(effects.flatMap(({ forms }) => forms))],
+      };
+    });
+
+    const expected = this.#diaries.map(({ id, rule, rounds }) => ({
+      id,
+      steps: rounds.flatMap((release, index) =>
+        ['write', 'read'].map((name) => `${name} ${index + 1} on ${readReleaseNumber(release)}`),
+      ),
+      // The value of the step `read` is first seen in the second round.
+      forms: FORMS[rule].slice(0, rounds.length > 1 ? 3 : 2),
+    }));
+    t.same(found, expected, `${found.length} tasks have kept the forms of their values: ${what}`);
+  }
+}

@@ -202,14 +202,13 @@ export class RunLoop {
 
   /** How many entries the run has, or null unless the run is suspended and may be reopened. */
   get suspendedLength(): number | null {
-    const { phase, replay, sync, unanswered } = this.#run;
+    const { phase, replay, sync } = this.#run;
     // A cancel has aborted the handler's signal, and a new attempt would not know of that.
     const isCancelled = replay.cancelIndex !== null;
     // A timer or a query outside the steps would begin anew in a replay.
     const awaitsOutsideSteps = replay.awaitedMs > 0;
-    const hasLeftSteps = unanswered.hasRejected || unanswered.calls.size > 0;
 
-    const isInDoubt = isCancelled || awaitsOutsideSteps || hasLeftSteps;
+    const isInDoubt = isCancelled || awaitsOutsideSteps;
     return phase.isSuspended && !isInDoubt ? sync.length : null;
   }
 

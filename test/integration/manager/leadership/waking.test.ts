@@ -134,6 +134,18 @@ t.test('a woken task does not take the slot of a more urgent task', async (t) =>
   }
 });
 
+t.test('a woken task does not overtake an urgent task at the limit of their queue', async (t) => {
+  const { sim, status, call, report, begin, assigned } = await open();
+  await sim.wait(call('upsertQueue', { params: { id: 'work' }, body: { concurrency: 1 } }));
+  const suspension = await begin('task', { kind: 'sleep', delay: 1 });
+  await sim.wait(sim.submit(sim.leader, { id: 'urgent', priority: 9 }));
+  await sim.elapse(100);
+
+  await sim.wait(report('task', suspension));
+  await assigned('urgent');
+  t.equal(status('task').state, 'pending');
+});
+
 t.test('a lone woken task obeys a pause, and starts when the pause ends', async (t) => {
   const { sim, status, call, suspend, signal, assigned } = await open();
   await suspend('task');

@@ -15,6 +15,7 @@ import {
 import { KeptRuns } from '../../../../../src/worker/executors/handler/kept-runs.js';
 import { toEntry } from '../../../../../src/worker/executors/handler/steps/calls.js';
 import t from '../../../../support/exact-tap.js';
+import { waitFor } from '../../../../support/wait.js';
 import { fill, TaskDriver } from '../../../../support/worker/kept-runs.js';
 
 type Part = (context: HandlerContext) => unknown;
@@ -258,6 +259,27 @@ t.test('a continued run learns that its worker closes, and throws nothing then',
   t.same(thrown, []);
 });
 
+t.test('a refused step of a continued run rejects only when that run has ended', async (t) => {
+  const events: string[] = [];
+  const started = defer<void>();
+  const { task, counts } = await suspend({
+    async after({ step }) {
+      void step('slow', async () => {
+        started.resolve();
+        for (let turn = 0; turn < 10; turn++) await nextTurn();
+        events.push('the slow step has ended');
+      });
+      await started.promise;
+      await step('slow', () => {}).catch(({ name }) => events.push(name));
+    },
+  });
+
+  t.match(await task.wake(), { state: 'failed', result: { error: /is used twice/ } });
+  await nextTurn();
+  await nextTurn();
+  t.same([events, counts.calls], [['the slow step has ended', 'SuspendedError'], 1]);
+});
+
 t.test('a kept run is garbage like any other, and is then replayed', async (t) => {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc');
@@ -274,10 +296,11 @@ t.test('a kept run is garbage like any other, and is then replayed', async (t) =
   await task.start().done;
   // The driver holds a listener of the last attempt, which a worker would drop.
   task.closeWorker = () => {};
-  await nextTurn();
-  await nextTurn();
-  collect();
+  // On a busy machine, the first collections can come too early.
+  await waitFor('the run is collected', () => {
+    collect();
+    return held.deref() === undefined;
+  });
 
-  t.equal(held.deref(), undefined);
   t.match([await task.wake(), counts], [{ state: 'succeeded' }, { calls: 2 }]);
 });

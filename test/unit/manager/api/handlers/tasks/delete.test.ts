@@ -2,13 +2,14 @@
 
 import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
 import { taskId } from '../../../../../../src/model/ids.js';
+import { children, job } from '../../../../../support/cluster/story.js';
 import t from '../../../../../support/exact-tap.js';
 import {
   FAMILY,
   openFamily as open,
   secretRun,
 } from '../../../../../support/manager/family-story.js';
-import { DURING_UPGRADE, run } from '../../../../../support/manager/task-story.js';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
 
 for (const [when, options] of [
   ['', {}],
@@ -131,6 +132,23 @@ t.test('the orphans of an earlier task with the same id stay', async (t) => {
 
   await remove();
   t.same(listExisting(), FAMILY.slice(2));
+});
+
+t.test('a delete finds a grandchild although nothing is left of its parent', async (t) => {
+  const { sim, call, append, report, find, getStatus } = await openStory();
+  await call('submitTask', { body: { id: 'parent', run } });
+  await append('parent', children('parent', 'kids', job(':0')));
+  await append('kids:0', children('kids:0', 'grandkids', job(':0')));
+  for (const id of ['grandkids:0', 'kids:0', 'parent']) await report(id, 'succeeded');
+
+  // Only the workflow of the grandchildren still has the id of their parent.
+  const seqs = ['kids:0', 'kids'].map((id) => getStatus(id).finishedSeq);
+  await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+  const listExisting = () => FAMILY.filter((id) => find(id) !== null);
+  t.same(listExisting(), ['parent', 'grandkids', 'grandkids:0']);
+
+  await call('deleteTask', { params: { id: 'parent' } });
+  t.same(listExisting(), []);
 });
 
 t.test('a workflow is not deleted while one of its members owes an undo', async (t) => {

@@ -1,5 +1,6 @@
 /** How the instances of a replicated service are started, scaled and replaced. */
 
+import { planService } from '../../../../src/scheduler/services/reconcile.js';
 import t from '../../../support/exact-tap.js';
 import {
   EXCLUSIVE,
@@ -518,6 +519,36 @@ t.test(
     t.equal(cluster.instances(), 'v1@n1 v2@n1 v2@n1');
   },
 );
+
+t.test(
+  'an old successor leaves the only room to a new instance that is still pending',
+  async (t) => {
+    const cluster = await serving([1], program('v1'));
+    await cluster.define(program('slow'));
+
+    // The planner gets its turn before the scheduler, and the backoff of the old version is over.
+    cluster.reportExit(cluster.find('v1@n1').instance.id, 1);
+    cluster.nowMs += 5 * SECOND;
+    t.match(cluster.instances(), /v2.*:pending/);
+    t.same(planService(cluster.context, cluster.service())?.start ?? [], []);
+
+    cluster.settle();
+    t.match(cluster.instances(), /v2@n1:starting/);
+  },
+);
+
+t.test('a gate fails an update at its deadline, but never a rollback', async (t) => {
+  const cluster = await serving([4], program('v1'));
+  // No node has room for the migration.
+  await cluster.define(program('v2', MIGRATES, slots(5)));
+  cluster.nowMs += UPDATE.progressDeadline;
+
+  const service = cluster.service();
+  const planIn = (state: 'progressing' | 'rollingBack') =>
+    planService(cluster.context, { ...service, rollout: { ...service.rollout, state } })?.failure;
+  t.match(planIn('progressing'), /^no progress for/);
+  t.notOk(planIn('rollingBack'));
+});
 
 t.test('no instance starts while the state is full', async (t) => {
   for (const definition of [program('v1'), program('v1', GLOBAL)]) {

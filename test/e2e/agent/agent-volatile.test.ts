@@ -2,10 +2,13 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, rmSync, statfsSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { readIntent } from '../../../src/manager/bootstrap/enter-cluster.js';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { cli, temporary } from '../../support/e2e/cluster.js';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
+import { freePorts } from '../../support/processes.js';
+import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(600_000);
 
@@ -83,15 +86,20 @@ function onFileSystem(t: Test, type: number): Record<string, string> {
   return { NODE_OPTIONS: `--require ${preload}` };
 }
 
-t.test('on NFS or SMB', { skip: process.platform !== 'linux' && 'needs Linux' }, async (t) => {
-  const [nfs, smb] = [onFileSystem(t, 0x6969), onFileSystem(t, 0xfe534d42)];
+const NFS = 0x6969;
+const ON_LINUX = { skip: process.platform !== 'linux' && 'needs Linux' };
+
+t.test('on NFS or SMB', ON_LINUX, async (t) => {
+  const nfs = onFileSystem(t, NFS);
   const directory = join(temporary(t), 'data');
 
-  t.match(await cli(t, ['init', '--data-dir', directory], { env: smb }), {
-    code: 2,
-    stderr: /is on SMB.*QUORATE_VOLATILE=1/,
-  });
+  for (const smb of [0x517b, 0xff534d42, 0xfe534d42])
+    t.match(await cli(t, ['init', '--data-dir', directory], { env: onFileSystem(t, smb) }), {
+      code: 2,
+      stderr: /is on SMB.*QUORATE_VOLATILE=1/,
+    });
   t.match(start(directory, nfs), /^invalidConfig .*is on NFS/);
+  t.equal(readIntent(directory), null, 'a refused agent has not prepared its directory');
   t.equal(start(directory, { ...nfs, QUORATE_VOLATILE: '1' }), 'started\n');
   t.equal(start(directory, nfs), 'started\n', 'an existing cluster keeps starting');
 
@@ -101,4 +109,24 @@ t.test('on NFS or SMB', { skip: process.platform !== 'linux' && 'needs Linux' },
     code: 2,
     stderr: /is on NFS/,
   });
+});
+
+t.test('a manager on NFS may join a cluster that exists', ON_LINUX, async (t) => {
+  const { client, local } = await TestCluster.start(t, {
+    managers: 1,
+    workers: [],
+    plainText: 'a manager joins without a token',
+  });
+  const options = { env: onFileSystem(t, NFS) };
+  const dataDir = ['--data-dir', join(temporary(t), 'data')];
+  t.match(await cli(t, ['join', `${local.addresses[0]}`, ...dataDir], options), { code: 0 });
+
+  const [port, peerPort] = await freePorts(2);
+  const listen = ['--listen', `127.0.0.1:${port}`, '--listen-peer', `127.0.0.1:${peerPort}`];
+  const manager = startCli(t, ['manager', ...dataDir, '--name', 'm2', ...listen], options);
+  await waitFor('m2 has joined or ended', async () => {
+    const managers = await client.managers.list();
+    return managers.length === 2 || manager.process.exitCode !== null;
+  });
+  t.equal(manager.process.exitCode, null, manager.stderr());
 });

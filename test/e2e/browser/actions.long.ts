@@ -232,10 +232,19 @@ t.test('actions', { timeout: 900_000 }, async (t) => {
       );
     }
 
+    await page.getByRole('checkbox').first().check();
+    await button(page, 'Select all that match').click();
+    await button(page, 'Cancel…').click();
+    await page.getByRole('dialog').getByText('ignoring case').waitFor();
+
     await page.goto(`${page.url()}&matchCase=yes`);
     await page.getByText('No tasks match.').waitFor();
     t.equal((await client.listTasks({ text: 'müller' })).length, 0, '`text` alone respects case');
     t.equal((await client.listTasks({ text: 'C:\\data' })).length, 4);
+
+    await client.workflows.submit({ id: 'Nightly', tasks: [{ id: 'a', name: 'nobody' }] });
+    await page.goto(new URL('/workflows?text=nightly', page.url()).href);
+    await page.getByRole('link', { name: 'Nightly' }).waitFor();
   });
 
   await t.test('a signal that comes too late says so', async (t) => {

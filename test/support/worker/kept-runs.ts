@@ -19,6 +19,7 @@ export class TaskDriver {
   readonly entries: HistoryEntry[] = [];
   /** What the attempts have asked of their ports, such as '2 suspendAfterStop'. */
   readonly requests: string[] = [];
+  readonly writes: Parameters<HistoryPort['write']>[0][] = [];
   closeWorker = (): void => {};
   readonly #executor;
   #epoch = 0;
@@ -70,6 +71,7 @@ export class TaskDriver {
     const port: Partial<HistoryPort> = {
       write: async (write) => {
         requests.push(`${epoch} write ${write.seq}`);
+        this.writes.push(write);
         return { verdict: 'accepted', length: entries.push(...(write.entries as HistoryEntry[])) };
       },
       read: async (from) => ({

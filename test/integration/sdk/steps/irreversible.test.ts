@@ -365,3 +365,45 @@ t.test('a deploy that removes a failed irreversible step refunds nothing', async
 
   t.same([await stateAfter('1h'), log], [['failed', 'outstanding'], ['charge']]);
 });
+
+t.test('an ordinary step that is under way does not prevent a later refund', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await context.step('ship', () => {}, WITHOUT_UNDO);
+    await Promise.all([
+      context.step('track', () => cluster.sleep('10s')),
+      context.step('price', () => cluster.sleep('1s')).then(() => work(context, 'charge')),
+    ]);
+    refuse();
+  });
+
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.same(log, ['charge', '-charge']);
+});
+
+t.test('a step that never gets an outcome is undone before a later step', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
+  const options = { irreversible: true, undo: refuse, backoff: { delay: '1h' } };
+  await submit(async (_, context) => {
+    void context.step('ship', raise(new Error('503')), options).catch(() => {});
+    await context.step('price', () => cluster.sleep('1s'));
+    await work(context, 'charge');
+    refuse();
+  });
+
+  t.same([await stateAfter('1m'), log], [['failed', 'outstanding'], ['charge']]);
+});
+
+t.test('a later irreversible step without an undo is refused beside a new undo', async (t) => {
+  const { log, effect, submit, work, outcomeAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await context.step('print', () => {}, WITHOUT_UNDO);
+    await Promise.all([
+      work(context, 'charge'),
+      context.step('ship', effect('ship'), WITHOUT_UNDO),
+    ]);
+  });
+
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
+  t.notOk(log.includes('ship'));
+});

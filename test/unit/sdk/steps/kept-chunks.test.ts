@@ -5,11 +5,13 @@ import type {
   HandlerContext,
   StepContext,
 } from '../../../../src/index.js';
+import { RULES } from '../../../../src/model/versions.js';
 import t from '../../../support/exact-tap.js';
 import { start } from '../../../support/sdk/step-cluster.js';
 import { take } from '../../../support/sdk/stream-events.js';
+import { TaskDriver } from '../../../support/worker/kept-runs.js';
 
-type Emitter = Pick<StepContext, 'emit' | 'attempt'>;
+type Emitter = Pick<StepContext, 'emit' | 'attempt' | 'signal'>;
 type Loop = (context: HandlerContext, emitter: Emitter) => Promise<void>;
 
 /** Emits four pages. The first try fails in the middle of the third page. */
@@ -254,6 +256,89 @@ const RETRIES: Record<string, [Loop, unknown[] | 'invalidStep']> = {
     },
     [3],
   ],
+  'says that it replaces the chunks, and returns': [
+    async (context, emitter) => {
+      const isRetry = context.getCheckpoint('done');
+      emitter.emit(emitter.attempt);
+      if (isRetry) await context.setCheckpoint('other', 1, { keepChunks: false });
+      else await cutOff(context, emitter);
+    },
+    [2],
+  ],
+  'says that it replaces the chunks, and the next retry says nothing': [
+    async (context, emitter) => {
+      context.getCheckpoint('done');
+      emitter.emit(emitter.attempt);
+      if (emitter.attempt === 1) await cutOff(context, emitter);
+      if (emitter.attempt === 3) return;
+      await context.setCheckpoint('other', 1, { keepChunks: false });
+      throw new Error('cut off');
+    },
+    [3],
+  ],
+  'reads the checkpoint before its chunks, instead of after them': [
+    async (context, emitter) => {
+      if (emitter.attempt > 1) context.getCheckpoint('done');
+      emitter.emit(emitter.attempt);
+      context.getCheckpoint('done');
+      await cutOff(context, emitter);
+    },
+    [2],
+  ],
+  'alone reads the checkpoint, after its chunks': [
+    async (context, emitter) => {
+      emitter.emit(emitter.attempt);
+      if (emitter.attempt > 1) context.getCheckpoint('done');
+      await cutOff(context, emitter);
+    },
+    [2],
+  ],
+  'no longer reads the checkpoint after its chunks': [
+    async (context, emitter) => {
+      emitter.emit(emitter.attempt);
+      if (emitter.attempt === 1) context.getCheckpoint('done');
+      await cutOff(context, emitter);
+    },
+    [2],
+  ],
+  'repeats only the chunks that were not kept': [
+    async (context, emitter) => {
+      if (!context.getCheckpoint('kept')) {
+        emitter.emit(1);
+        await context.setCheckpoint('kept', true, { keepChunks: true });
+      }
+      emitter.emit(2);
+      await cutOff(context, emitter);
+    },
+    [1, 2],
+  ],
+  'emits 12 instead of 1 and 2': [
+    async (context, emitter) => {
+      for (const number of context.getCheckpoint('done') ? [12] : [1, 2]) emitter.emit(number);
+      await cutOff(context, emitter);
+    },
+    'invalidStep',
+  ],
+  'throws halfway through the chunks': [
+    async (context, emitter) => {
+      context.getCheckpoint('done');
+      emitter.emit('a');
+      if (emitter.attempt === 2) throw new Error('cut off');
+      emitter.emit('b');
+      await cutOff(context, emitter);
+    },
+    ['a', 'b'],
+  ],
+  'repeats only the chunks of the first of two earlier tries': [
+    async ({ getCheckpoint, setCheckpoint }, { emit, attempt }) => {
+      if (getCheckpoint('a') === undefined) await setCheckpoint('a', 0);
+      emit(attempt === 2 ? 'one two' : 'one');
+      if (attempt === 3) return;
+      await setCheckpoint(attempt === 1 ? 'b' : 'a', attempt);
+      throw new Error('cut off');
+    },
+    'invalidStep',
+  ],
 };
 for (const [step, place] of Object.entries(PLACES))
   for (const [retry, [loop, expected]] of Object.entries(RETRIES))
@@ -270,3 +355,59 @@ for (const [step, place] of Object.entries(PLACES))
         t.same(events, [...expected.map((chunk) => `${step}: ${chunk}`), 'end succeeded']);
       }
     });
+
+for (const [step, place] of Object.entries(PLACES))
+  for (const cause of ['cancel', 'shutdown'])
+    t.test(`${step}: a retry that a ${cause} cuts short need not repeat the chunks`, async (t) => {
+      const { cluster, client, log, deploy, outcomeAfter } = await start(t);
+      const main = place(async (context, emitter) => {
+        const isRetry = context.getCheckpoint('done');
+        emitter.emit('a');
+        if (isRetry) {
+          await cluster.sleep('2m');
+          if (emitter.signal.aborted) return void log.push('cut short');
+        }
+        emitter.emit('b');
+        await cutOff(context, emitter);
+      });
+      const worker = await deploy(main);
+      await client.submit('main', null, { id: 'main', stopTimeout: '1h' });
+      await cluster.advance('1m');
+
+      if (cause === 'cancel') await client.cancel('main');
+      else void worker.close({ timeout: 0, stopTimeout: '1h' });
+      t.equal(await outcomeAfter('5m'), cause === 'cancel' ? 'cancelled' : 'pending');
+      t.same(log, ['cut short']);
+      t.notMatch(JSON.stringify(await client.getTask('main')), /not emitted/);
+    });
+
+t.test('a step that says what becomes of its chunks does not speak for another step', async (t) => {
+  const { submit, outcomeAfter } = await start(t);
+  await submit((_, { step, getCheckpoint, setCheckpoint }) => {
+    const speak = (name: string, delay: string, ofRetry?: CheckpointOptions) =>
+      step(
+        name,
+        async ({ emit, attempt }) => {
+          emit(getCheckpoint(name) ?? 0);
+          await setCheckpoint(name, attempt, attempt > 1 ? ofRetry : undefined);
+          if (attempt === 1) throw new Error('cut off');
+        },
+        { backoff: { delay, maxDelay: delay } },
+      );
+    return Promise.all([speak('silent', '1h'), speak('declares', '1s', { keepChunks: false })]);
+  });
+
+  t.equal(await outcomeAfter('3h'), 'invalidStep');
+});
+
+t.test('chunks on which a retry may rely are stored no later than their checkpoint', async (t) => {
+  for (const options of [{}, { keepChunks: true }]) {
+    const task = new TaskDriver(async (_, { emit, setCheckpoint }) => {
+      emit('page');
+      await setCheckpoint('page', 1, options);
+    });
+    await task.start({ rulesVersion: RULES.chunkMarks, streamLength: 0 }).done;
+
+    t.match(task.writes[0], { segments: [{ chunks: ['"page"'] }] }, JSON.stringify(options));
+  }
+});

@@ -277,6 +277,12 @@ t.test(
   },
 );
 
+t.test('wrapped base64url is masked too', async (t) => {
+  const encoded = Buffer.from('~'.repeat(51) + LONG).toString('base64url');
+  t.match(encoded.slice(16, 76), /-/);
+  t.match(maskOf(LONG).text(encoded.replace(/.{76}/, '$&\n')), /^(fn5-){17}\*{3}.{0,3}$/);
+});
+
 t.test('an ordinary line is not held back for the next line', async (t) => {
   const line = 'a line that ends like the beginning of the secret: hunter2\n';
   t.equal(Buffer.from(maskOf(LONG).stream().write(Buffer.from(line))).toString(), line);

@@ -210,6 +210,7 @@ t.test('a new set has the records of cluster version 11', async (t) => {
     '"outputHasGap":true',
     '"successes":[["split",',
     '"logs":[[',
+    '"ancestors":["suspended"]',
   ];
 
   t.same(

@@ -131,7 +131,7 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   await terminal.run('quorate init --data-dir unused --out manager-token');
 
   for (const { page, text } of blocksIn('yaml')) {
-    // page-commands.test.ts runs these.
+    // page-commands.test.ts and page-files.test.ts run these.
     if (page === 'docs/guides/workflows.md') continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/operations/monitoring.md')

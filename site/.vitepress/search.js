@@ -3,8 +3,9 @@
  * other tools, and an error code is mentioned in more places than the row that explains the code.
  *
  * So a section can have phrases, which come from search-words.js, and each row of a table of codes
- * is indexed as a section whose phrase is the code. If the whole query is one of those phrases, the
- * section comes first. Otherwise, the words of the phrases count like the words of a heading.
+ * is indexed as a section whose phrase is the code. An alert's section has its code as a phrase too.
+ * If the whole query is one of those phrases, the section comes first. Otherwise, the words of the
+ * phrases count like the words of a heading.
  *
  * VitePress sends `tokenize` and the functions of `searchOptions` to the browser as text, so those
  * functions cannot use any other name from this file.
@@ -13,7 +14,7 @@ import { SEARCH_WORDS } from './search-words.js';
 
 /** Pages about the code would crowd out the pages that a user looks for. */
 const SEARCHED_PAGE = /^(docs\/(?!decisions|internals)|SECURITY|index)/;
-const PAGE_OF_CODES = /^docs\/(reference\/(task-)?errors|operations\/alerts)\.md$/;
+const PAGE_OF_CODES = /^docs\/reference\/(task-)?errors\.md$/;
 const ROW_OF_CODE = /<tr id="(code-(\w+))">(.*?)<\/tr>/gs;
 
 const unseenPlaces = new Set(Object.keys(SEARCH_WORDS));
@@ -48,7 +49,11 @@ function findPhrases({ id, title, titles }) {
   const isTopOfPage = titles.length === 0;
   const place = isTopOfPage ? page : `${page}#${anchor}`;
   unseenPlaces.delete(place);
-  return SEARCH_WORDS[place];
+
+  const phrases = SEARCH_WORDS[place];
+  const isAlert = page === 'operations/alerts' && /^[a-z]\w+$/.test(title);
+  if (!isAlert) return phrases;
+  return phrases === undefined ? title : `${title}, ${phrases}`;
 }
 
 /** Fails the build if a heading that search-words.js names has been renamed or removed. */

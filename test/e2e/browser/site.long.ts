@@ -81,8 +81,12 @@ function checkCodes(t: Test): void {
   });
 
   const lines = output.split('\n');
-  const missed = codes.filter((code, index) => !lines[index]?.endsWith(`#code-${code}`));
-  t.same(missed, [], 'every error code and alert code finds its own row first');
+  // Some alerts have the same code as an error, and then either place is right.
+  const listPlaces = (code: string) => [`#code-${code}`, `alerts.html#${code.toLowerCase()}`];
+  const missed = codes.filter(
+    (code, index) => !listPlaces(code).some((place) => lines[index]?.endsWith(place)),
+  );
+  t.same(missed, [], 'every error code finds its own row first, and every alert its section');
 }
 
 t.test('a link to a missing file fails the build', async (t) => {

@@ -77,8 +77,8 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(
                 f'TASKS[{alias!r}] needs a "prefix" in its OPTIONS, such as the name of your project. '
                 "Otherwise two projects on one cluster would run each other's tasks. If this project has "
-                'run without a prefix, "prefix": "" keeps the names of its tasks. See "Add a prefix" in '
-                "docs/guides/django.md"
+                'run without a prefix, "prefix": "" keeps the names of its tasks. '
+                "See docs/guides/django.md#changing-the-prefix"
             )
 
         self._enqueues_on_commit = self.options.get("enqueue_on_commit", True)

@@ -161,6 +161,10 @@ compare('each attempt has the whole timeout', 1, 'succeeded', (story) =>
   story.scenario.world.scheduler.sleep(20_000),
 );
 
+compare('a run that is over a minute old, and may hold an expired token', 2, 'succeeded', (story) =>
+  story.scenario.world.scheduler.sleep(60_000),
+);
+
 compare('a failed attempt', 2, 'succeeded', (story) => story.order('throw'));
 
 compare('a failure that is undone', 2, 'failed', (story) => story.order('fail'));

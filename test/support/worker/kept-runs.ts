@@ -23,6 +23,7 @@ export class TaskDriver {
   closeWorker = (): void => {};
   readonly #executor;
   #epoch = 0;
+  #onGrown = (_length: number): void => {};
 
   constructor(main: Handler, keptRuns = new KeptRuns((run) => ({ deref: () => run }))) {
     this.#executor = createHandlerExecutor({
@@ -32,6 +33,16 @@ export class TaskDriver {
       maxBlockMs: 60_000,
       keptRuns,
     });
+  }
+
+  dropListeners(): void {
+    this.closeWorker = () => {};
+    this.#onGrown = () => {};
+  }
+
+  /** Appends an entry, as a manager does while an attempt runs. */
+  append(entry: HistoryEntry): void {
+    this.#onGrown(this.entries.push(entry));
   }
 
   /** Ends the wait that has begun last. */
@@ -83,7 +94,9 @@ export class TaskDriver {
       suspendAfterStop: async () => void requests.push(`${epoch} suspendAfterStop`),
       pauseTimeout: async () => {},
       restartTimeout: async () => {},
-      watch() {},
+      watch: (listener) => {
+        this.#onGrown = listener;
+      },
       watchClosing: (listener) => {
         this.closeWorker = listener;
       },

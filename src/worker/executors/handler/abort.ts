@@ -24,6 +24,26 @@ export function abortAndWatch(
     });
 }
 
+/** The members through which code can learn of an abort. */
+export const WATCHED_MEMBERS = ['aborted', 'reason', 'throwIfAborted', 'addEventListener'] as const;
+
+/** Calls `onUse` just before the next use of the signal, unless `unwatch` is called first. */
+export function watchUse(signal: AbortSignal, onUse: () => void): void {
+  for (const member of WATCHED_MEMBERS)
+    Object.defineProperty(signal, member, {
+      configurable: true,
+      get() {
+        unwatch(signal);
+        onUse();
+        return signal[member];
+      },
+    });
+}
+
+export function unwatch(signal: AbortSignal): void {
+  for (const member of WATCHED_MEMBERS) Reflect.deleteProperty(signal, member);
+}
+
 /** Whether an abort would reach a listener or a derived signal. */
 export const isObserved = (signal: AbortSignal): boolean =>
   getEventListeners(signal, 'abort').length > 0 || mayHaveDependents(signal);

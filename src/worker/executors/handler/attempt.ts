@@ -54,7 +54,7 @@ import {
 } from '../executor.js';
 import { SecretMask } from '../secret-mask.js';
 import { getDecoder } from '../value-rule.js';
-import { abortAndWatch, peekReason } from './abort.js';
+import { abortAndWatch, isObserved, peekReason, unwatch, watchUse } from './abort.js';
 import type { BatchSettings } from './batches/batched.js';
 import type { Batcher } from './batches/batcher.js';
 import { mustRunAlone } from './batches/isolation.js';
@@ -66,7 +66,8 @@ import { isThenable } from './json-loss.js';
 import type { KeptRuns } from './kept-runs.js';
 import { reportProgress } from './progress.js';
 import { valueToOutcome } from './returned-value.js';
-import { type AttemptOfRun, HandlerRun } from './run.js';
+import { type AttemptOfRun, type Controllers, HandlerRun } from './run.js';
+import { StepOwner } from './step-owner.js';
 import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.js';
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
@@ -165,12 +166,13 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     this.#logger = options.logger;
     this.#maxBlockMs = options.maxBlockMs;
     this.decode = (options.getDecoder ?? getDecoder)(assignment);
-    this.#timeoutAt = options.clock.nowMs() + (assignment.timeout || Number.POSITIVE_INFINITY);
+    const now = options.clock.nowMs();
+    this.#timeoutAt = now + (assignment.timeout || Number.POSITIVE_INFINITY);
     this.#handler = handler;
     this.#keptRuns = options.keptRuns;
 
-    const kept = options.keptRuns?.take(assignment, resources);
-    this.#run = kept?.run ?? new HandlerRun(this);
+    const kept = options.keptRuns?.take(assignment, resources, now);
+    this.#run = kept?.run ?? new HandlerRun(this, now);
     if (kept) this.#continue(kept.ends);
     else if (assignment.history === undefined) this.#call(input);
     else this.#runWithHistory(assignment.history, input);
@@ -178,9 +180,27 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
 
   /** Takes over the kept run, and tells the run which of its waits have ended. */
   #continue(ends: readonly HistoryEntry[]): void {
+    [this.#contextController, this.#nonCancellableController] = this.#run.attempt.handOverSignals();
     this.steps = this.#run.moveTo(this);
     this.#countAsCalled();
+
     this.steps.continueWith(this.#createStepsHost(), ends);
+    if (this.#contextController !== null)
+      this.steps.cancelWatch.watch(this.#contextController.signal, { isNew: true });
+  }
+
+  handOverSignals(): Controllers {
+    const controllers = [this.#contextController, this.#nonCancellableController] as const;
+    for (const signal of this.#listSignals()) unwatch(signal);
+    this.#contextController = null;
+    this.#nonCancellableController = null;
+    return controllers;
+  }
+
+  #listSignals(): AbortSignal[] {
+    return [this.#contextController, this.#nonCancellableController].flatMap(
+      (controller) => controller?.signal ?? [],
+    );
   }
 
   #countAsCalled(): void {
@@ -349,6 +369,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   #createStepsHost(): StepsHost {
     const port = this.#openHistory();
     const { timeout } = this.assignment;
+    const owner = new StepOwner(this.#run, this.epoch);
     return {
       assignment: this.assignment,
       port,
@@ -356,7 +377,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
       clock: this.#clock,
       errorClasses: this.#handler.errors,
       decode: this.decode,
-      runBody: (body) => runAs(this, body),
+      runBody: (body) => runAs(owner, body),
       getSignal: (isCancellable) => this.getSignal(isCancellable),
       hasNoticedStop: () => this.#noticedStop,
       onCancel: (error) => {
@@ -497,13 +518,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     if (isSuspension(error)) return;
 
     if (this.#hasOutcome) {
-      const { taskId, epoch } = this;
-      const masked = this.#createMask().error(describeThrown(error));
-      this.#logger.log(
-        'error',
-        'a handler threw after its attempt had ended: the result of the attempt does not change',
-        { taskId, epoch, error: formatErrorChain(masked) },
-      );
+      this.logLateError(error, this.epoch);
       return;
     }
 
@@ -514,6 +529,15 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
       if (!hasFailed) return;
     }
     this.#abort(new StoppedError('superseded', 'the attempt has failed'));
+  }
+
+  logLateError(error: unknown, epoch: number): void {
+    const masked = this.#createMask().error(describeThrown(error));
+    this.#logger.log(
+      'error',
+      'a handler threw after its attempt had ended: the result of the attempt does not change',
+      { taskId: this.taskId, epoch, error: formatErrorChain(masked) },
+    );
   }
 
   /** Abort listeners are handler code, so their errors are attributed to this attempt. */
@@ -556,19 +580,28 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
 
     // The handler's promise may never settle now, so notify its middleware and abort its signal.
     const message = describeEnd(end);
-    if (end.type === 'suspended') this.#suspendRun(message);
-    else if (end.type === 'aborted') this.#run.endMiddleware(end.error);
-    else this.#run.endMiddleware(this.#stoppedError(end.reason));
+    if (end.type === 'suspended' && this.#tryKeepRun(message)) return;
+
+    if (end.type === 'aborted') this.#run.endMiddleware(end.error);
+    else if (end.type === 'stopped') this.#run.endMiddleware(this.#stoppedError(end.reason));
+    else if (this.#run.hasMiddleware) this.#run.endMiddleware(new SuspendedError(message));
     this.#abort(new StoppedError('superseded', message));
   }
 
-  #suspendRun(message: string): void {
-    const isKept = this.#keptRuns?.keep(this.#run) ?? false;
-    if (!this.#run.hasMiddleware) return;
+  /** The signals of a kept run are aborted only if somebody uses them in the wait (kept-runs.ts). */
+  #tryKeepRun(message: string): boolean {
+    const signals = this.#listSignals();
+    if (signals.some(isObserved) || !this.#keptRuns?.keep(this.#run)) return false;
 
-    const error = new SuspendedError(message);
-    if (isKept) this.#run.suspendMiddleware(error);
-    else this.#run.endMiddleware(error);
+    const abort = (): void => {
+      for (const signal of signals) unwatch(signal);
+      this.#run.tie();
+      this.#abort(new StoppedError('superseded', message));
+    };
+    for (const signal of signals) watchUse(signal, abort);
+
+    if (this.#run.hasMiddleware) this.#run.suspendMiddleware(new SuspendedError(message));
+    return true;
   }
 
   #toOutcome(end: RunEnd): ExecutionOutcome {

@@ -6,16 +6,21 @@
  * waits have ended, and the function goes on after its `await`.
  *
  * The cluster sees no difference. The first attempt ends in a suspension and frees its slot, and the
- * next attempt is assigned like any other, with a new epoch, signal, timeout and log.
+ * next attempt is assigned like any other, with a new epoch, timeout and log.
  *
  * A handler must see no difference either, so a run is continued only if all of this is true:
  *
  * 1. The run only waited, and nothing has happened to it since (steps/run-loop.ts).
- * 2. The handler holds nothing that belongs to one attempt, such as its `signal` (run.ts).
+ * 2. The handler holds nothing that belongs to one attempt, such as its `epoch` (run.ts).
  * 3. The leader says that the attempt which kept the run was the task's previous attempt. Epochs are
  *    never reused, so no other worker, no other task with that id and no restore came in between.
  * 4. The history has only gained the ends of waits. A cancel or a retry adds other entries.
  * 5. Everything else that the handler was given is unchanged, such as its priority and its secrets.
+ * 6. Nobody has listened to its signal at the suspension, or has used the signal since (attempt.ts).
+ *    A suspension must close what a step has opened with that signal, and only a replay would open
+ *    it again in `socket ??= connect({ signal })`. The listener that `fetch` leaves looks the same.
+ * 7. The handler was called at most a minute ago. A replay empties its variables, on which
+ *    `token ??= await logIn()` relies for a token that has not expired.
  *
  * In every other case the handler is replayed, which is always right. So a run is kept only weakly:
  * it stays for as long as it would have stayed as garbage, and it has no timer.
@@ -25,6 +30,8 @@ import { type HistoryEntry, isLongHistory } from '../../../model/steps/history.j
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import type { HandlerRun } from './run.js';
+
+const MAX_AGE_MS = 60_000;
 
 /** A run that an attempt may continue, and the entries that the run lacks. */
 interface Continuation {
@@ -59,14 +66,14 @@ export class KeptRuns {
   }
 
   /** Forgets the task's run. Returns the run if the attempt with this assignment may continue it. */
-  take(assignment: Assignment, resources: AttemptResources): Continuation | null {
+  take(assignment: Assignment, resources: AttemptResources, now: number): Continuation | null {
     const reference = this.#byTaskId.get(assignment.taskId);
     if (reference === undefined) return null;
     this.#byTaskId.delete(assignment.taskId);
     this.#collected.unregister(reference);
 
     const run = reference.deref();
-    if (run === undefined) return null;
+    if (run === undefined || now - run.startedAt > MAX_AGE_MS) return null;
 
     const ends = findNewEnds(run, assignment);
     if (ends === null) return null;

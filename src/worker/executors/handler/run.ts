@@ -3,8 +3,8 @@
  * attempt, but a kept run moves from attempt to attempt (kept-runs.ts). So the handler's context and
  * its async context refer to the run, which passes everything on to its current attempt.
  *
- * Some things cannot be passed on. After `const { signal } = context`, the handler would go on with
- * a signal that was aborted at the suspension. Such a run is *tied* to its attempt, and is never
+ * Some things cannot be passed on. After `const { epoch } = context`, the handler would go on with
+ * the number of an attempt that has ended. Such a run is *tied* to its attempt, and is never
  * continued. A read inside a step ties nothing, because no step is running at a suspension.
  */
 
@@ -20,6 +20,9 @@ import type { RunFollower } from './middleware.js';
 import { forever, type HandlerEnd } from './steps/calls.js';
 import type { Steps } from './steps/steps.js';
 
+/** Of the handler's signal, and of the signal inside `nonCancellable`. Null until the first use. */
+export type Controllers = readonly [AbortController | null, AbortController | null];
+
 /** What a run and its context need of the current attempt (attempt.ts). */
 export interface AttemptOfRun extends CodeOwner {
   readonly assignment: Assignment;
@@ -31,6 +34,10 @@ export interface AttemptOfRun extends CodeOwner {
   steps: Steps | null;
   getSteps(): Steps;
   getSignal(): AbortSignal;
+  /** Gives the signals to the attempt that continues the run, because a step may have stored one. */
+  handOverSignals(): Controllers;
+  /** Logs an uncaught error from the code of an attempt that has ended. */
+  logLateError(error: unknown, epoch: number): void;
   step: Steps['step'];
   progress(value?: unknown, message?: string | null): void;
   admitOutput(): boolean;
@@ -47,6 +54,8 @@ export interface AttemptOfRun extends CodeOwner {
 type Listener = (error: unknown) => void;
 
 export class HandlerRun implements CodeOwner {
+  /** On the worker's clock. */
+  readonly startedAt: number;
   #attempt: AttemptOfRun;
   #isTied = false;
   /** The listener of the innermost middleware, which passes an end on to the outer layers. */
@@ -54,8 +63,9 @@ export class HandlerRun implements CodeOwner {
   /** The outermost comes first. */
   readonly #followers: RunFollower[] = [];
 
-  constructor(attempt: AttemptOfRun) {
+  constructor(attempt: AttemptOfRun, startedAt: number) {
     this.#attempt = attempt;
+    this.startedAt = startedAt;
   }
 
   get attempt(): AttemptOfRun {
@@ -67,6 +77,10 @@ export class HandlerRun implements CodeOwner {
   /** How many entries of the history the run has, or null if the run cannot be continued. */
   get suspendedLength(): number | null {
     return this.#isTied ? null : (this.#attempt.steps?.suspendedLength ?? null);
+  }
+
+  tie(): void {
+    this.#isTied = true;
   }
 
   /** Returns the attempt, for code that reads a value which the next attempt will not share. */

@@ -35,7 +35,7 @@ export interface StepsHost {
   readonly errorClasses: readonly ErrorClass[];
   /** Turns a stored value into what the handler gets (../../value-rule.ts). */
   readonly decode: Decoder;
-  /** What a step leaves behind, such as a timer that throws, must not fail a later attempt. */
+  /** Runs a step's body on behalf of the attempt (../step-owner.ts). */
   runBody<Value>(body: () => Value): Value;
   getSignal(isCancellable: boolean): AbortSignal;
   /** Whether code has learnt that the attempt must stop, and so may have returned early. */

@@ -12,10 +12,8 @@
  *   tell which body such a listener stops.
  */
 
-import { isObserved, peekReason } from '../abort.js';
+import { isObserved, peekReason, WATCHED_MEMBERS } from '../abort.js';
 import { type Scope, scopes } from './calls.js';
-
-const WATCHED_MEMBERS = ['aborted', 'reason', 'throwIfAborted', 'addEventListener'] as const;
 
 /** Sets `wasAborted` in the scopes of the bodies that a cancel may have cut short. */
 export class CancelWatch {

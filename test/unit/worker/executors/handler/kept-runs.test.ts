@@ -2,11 +2,13 @@
  * When an attempt continues the run that the previous attempt has suspended, and when it replays the
  * handler instead. test/simulation/steps/kept-runs.test.ts has the stories with a whole cluster.
  */
+import { once } from 'node:events';
+import { addAbortSignal, PassThrough } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { withMiddleware } from '../../../../../src/index.js';
-import type { Handler, HandlerContext } from '../../../../../src/protocol/handlers.js';
+import type { Handler, HandlerContext, StepContext } from '../../../../../src/protocol/handlers.js';
 import { defer } from '../../../../../src/shared/deferred.js';
 import {
   type CodeOwner,
@@ -59,12 +61,12 @@ t.test('a continued run writes, logs and reports through its new attempt', async
   t.equal(counts.calls, 1);
 });
 
-t.test('each attempt gives its steps its own signal and epoch', async (t) => {
+t.test('each attempt gives its steps its own epoch, and a stored signal stays live', async (t) => {
   const seen: { signal: AbortSignal; epoch: number; wasAborted: boolean }[] = [];
   const look = (name: string) => (context: HandlerContext) =>
     context.step(name, ({ signal }) => {
-      // Looking at the old signal must not count as noticing a stop of the new attempt.
-      t.equal(seen[0]?.signal.aborted ?? true, true);
+      // An HTTP client that was created with the first signal uses that signal for each request.
+      seen[0]?.signal.throwIfAborted();
       seen.push({ signal, epoch: context.epoch, wasAborted: context.signal.aborted });
     });
   const { task, counts } = await suspend({ before: look('a'), after: look('b') });
@@ -75,6 +77,76 @@ t.test('each attempt gives its steps its own signal and epoch', async (t) => {
     { epoch: 2, wasAborted: false },
   ]);
   t.equal(counts.calls, 1);
+});
+
+t.test('a wait closes what listens to a signal, and a replay opens it again', async (t) => {
+  const listeners: Record<string, (signal: AbortSignal) => { readonly aborted: boolean }> = {
+    'a stream'(signal) {
+      const stream = addAbortSignal(signal, new PassThrough()).on('error', () => {});
+      return {
+        get aborted() {
+          return stream.destroyed;
+        },
+      };
+    },
+    'a derived signal': (signal) => AbortSignal.any([signal]),
+  };
+
+  for (const [name, connect] of Object.entries(listeners))
+    for (const irreversible of [false, true]) {
+      const opened: { readonly aborted: boolean }[] = [];
+      const task = new TaskDriver(async (_, context) => {
+        let connection: (typeof opened)[number] | undefined;
+        const use = ({ signal }: StepContext) => {
+          connection ??= connect(signal);
+          opened.push(connection);
+          return connection.aborted;
+        };
+        await fill(context);
+        await context.step('first', use, { irreversible });
+        await context.sleep('nap', 1000);
+        return context.step('second', use);
+      });
+
+      await task.start({ allowsIrreversible: true }).done;
+      t.equal(opened[0]?.aborted, true, name);
+      const outcome = await task.wake({ allowsIrreversible: true });
+      t.match([outcome, new Set(opened).size], [{ result: { payload: 'false' } }, 2], name);
+    }
+});
+
+t.test('code that uses a signal during the wait finds it aborted', async (t) => {
+  const signals: AbortSignal[] = [];
+  const { task, counts } = await suspend({
+    before: ({ step }) => step('poll', ({ signal }) => void signals.push(signal)),
+  });
+
+  t.equal(signals[0]?.aborted, true);
+  t.match([await task.wake(), counts], [{ state: 'succeeded' }, { calls: 2 }]);
+});
+
+t.test('a cancel aborts a signal that a step has stored before the wait', async (t) => {
+  const started = defer<void>();
+  const signals: AbortSignal[] = [];
+  const { task, counts } = await suspend({
+    before: ({ step }) => step('open', ({ signal }) => void signals.push(signal)),
+    after: ({ step }) =>
+      step('read', () => {
+        started.resolve();
+        return once(signals[0] as AbortSignal, 'abort').then(() => 'half');
+      }),
+  });
+
+  task.endWait();
+  const attempt = task.start();
+  await started.promise;
+  task.append({ kind: 'cancel', name: '' });
+
+  t.match([await attempt.done, counts], [{ state: 'cancelled' }, { calls: 1 }]);
+  t.match(
+    task.entries.find(({ name, kind }) => name === 'read' && kind === 'step'),
+    { wasAborted: true },
+  );
 });
 
 t.test('a handler that may hold something of its attempt is replayed', async (t) => {
@@ -280,9 +352,33 @@ t.test('a refused step of a continued run rejects only when that run has ended',
   t.same([events, counts.calls], [['the slow step has ended', 'SuspendedError'], 1]);
 });
 
+setFlagsFromString('--expose-gc');
+const collect = runInNewContext('gc');
+
+t.test("a step's promise does not keep its attempt in memory", async (t) => {
+  const promises: Promise<unknown>[] = [];
+  const task = new TaskDriver(async (_, context) => {
+    await fill(context);
+    for (const round of [1, 2, 3]) {
+      await context.step(`send ${round}`, () => promises.push(Promise.resolve()));
+      await context.sleep(`nap ${round}`, 1000);
+    }
+  });
+
+  await task.start().done;
+  task.endWait();
+  const second = new WeakRef(task.start());
+  await second.deref()?.done;
+  await task.wake();
+
+  await waitFor('the second attempt is collected', () => {
+    collect();
+    return second.deref() === undefined;
+  });
+  t.match([await task.wake(), promises.length], [{ state: 'succeeded' }, 3]);
+});
+
 t.test('a kept run is garbage like any other, and is then replayed', async (t) => {
-  setFlagsFromString('--expose-gc');
-  const collect = runInNewContext('gc');
   const counts = { calls: 0 };
   let held = new WeakRef({});
   const task = new TaskDriver(async (_, context) => {
@@ -294,8 +390,8 @@ t.test('a kept run is garbage like any other, and is then replayed', async (t) =
   }, new KeptRuns());
 
   await task.start().done;
-  // The driver holds a listener of the last attempt, which a worker would drop.
-  task.closeWorker = () => {};
+  // The driver holds listeners of the last attempt, which a worker would drop.
+  task.dropListeners();
   // On a busy machine, the first collections can come too early.
   await waitFor('the run is collected', () => {
     collect();

@@ -160,6 +160,8 @@ export interface ChunkMark {
   readonly length: number;
   /** A hash of those characters. Missing if the try had not read any checkpoint. */
   readonly digest?: string;
+  /** A later try has emitted chunks, and so has withdrawn the marked chunks. */
+  readonly isReplaced?: boolean;
 }
 
 /**

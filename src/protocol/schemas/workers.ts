@@ -221,6 +221,7 @@ const ValuesSchema = Type.Array(
         emitter: Type.String({ maxLength: 64 }),
         length: HistoryIndex,
         digest: Type.Optional(Type.String({ maxLength: 64 })),
+        isReplaced: Type.Optional(Type.Boolean()),
       }),
     ),
   }),

@@ -246,6 +246,44 @@ const RETRIES: Record<string, [Loop, unknown[] | 'invalidStep']> = {
     },
     'invalidStep',
   ],
+  'emits half of the next page and fails, before a try that emits nothing': [
+    async (context, emitter) => {
+      const isRetry = context.getCheckpoint('done');
+      if (emitter.attempt < 3) emitter.emit(isRetry ? 'half' : 'text');
+      if (emitter.attempt === 2) throw new Error('cut off');
+      await cutOff(context, emitter);
+    },
+    'invalidStep',
+  ],
+  'greets and fails, before a try that emits nothing': [
+    async (context, emitter) => {
+      if (emitter.attempt < 3) emitter.emit(`try ${emitter.attempt}`);
+      if (emitter.attempt === 2) throw new Error('cut off');
+      await cutOff(context, emitter);
+    },
+    [],
+  ],
+  'emits half of the text and fails, before a try that sets a checkpoint and emits all': [
+    async (context, emitter) => {
+      context.getCheckpoint('done');
+      await context.setCheckpoint('tries', emitter.attempt);
+      emitter.emit('a');
+      if (emitter.attempt === 2) throw new Error('cut off');
+      emitter.emit('b');
+      await cutOff(context, emitter);
+    },
+    ['a', 'b'],
+  ],
+  'repeats the text, sets one of two checkpoints and fails, before a try that emits nothing': [
+    async (context, emitter) => {
+      if (context.getCheckpoint('again')) return;
+      emitter.emit('text');
+      await context.setCheckpoint('again', emitter.attempt > 1);
+      if (emitter.attempt === 1) await context.setCheckpoint('later', true);
+      throw new Error('cut off');
+    },
+    ['text'],
+  ],
   'says that it replaces the chunks': [
     async (context, emitter) => {
       const isRetry = context.getCheckpoint('done');

@@ -154,10 +154,11 @@ function isValidChunk(json: string): boolean {
 }
 
 /** A request may have further fields, which no limit would count. */
-const toStoredMark = ({ emitter, length, digest }: ChunkMark): ChunkMark => ({
+const toStoredMark = ({ emitter, length, digest, isReplaced }: ChunkMark): ChunkMark => ({
   emitter,
   length,
   ...(digest !== undefined && { digest }),
+  ...(isReplaced && { isReplaced }),
 });
 
 /** The write without its children, or null if a value is too large for any history. */

@@ -84,17 +84,20 @@ export class Checkpoints {
     return this.#marks.size === 0 ? undefined : this.#marks.get(hashEmitter(step));
   }
 
-  /** Removes the marks of a step, and returns the values that must be written again. */
-  removeMarks(step: string): CheckpointValue[] {
+  /** Replaces or removes the marks of a step, and returns the values that must be written again. */
+  changeMarks(step: string, mark: ChunkMark | null): CheckpointValue[] {
     const emitter = this.findMark(step)?.emitter;
     if (emitter === undefined) return [];
     this.#marks.delete(emitter);
 
-    const unmarked = [...this.#latest.values()].flatMap(({ chunkMark, ...value }) =>
-      chunkMark?.emitter === emitter ? value : [],
+    const changed = [...this.#latest.values()].flatMap(({ chunkMark, ...value }) =>
+      chunkMark?.emitter === emitter ? { ...value, ...(mark && { chunkMark: mark }) } : [],
     );
-    for (const value of unmarked) this.#latest.set(value.name, value);
-    return unmarked;
+    for (const value of changed) {
+      this.#latest.set(value.name, value);
+      this.#addMark(value);
+    }
+    return changed;
   }
 
   #addMark({ chunkMark }: CheckpointValue): void {

@@ -57,8 +57,8 @@ export class StreamWriter {
       needsDeclaration: hasTaskRule(this.#host.assignment, 'declaredChunks'),
       usesMarks: hasTaskRule(this.#host.assignment, 'chunkMarks'),
       earlierMark: this.#checkpoints.findMark(name),
-      removeMarks: () => {
-        for (const value of this.#checkpoints.removeMarks(name)) this.#sync.write(value);
+      changeMarks: (mark) => {
+        for (const value of this.#checkpoints.changeMarks(name, mark)) this.#sync.write(value);
       },
       reset: () => this.reset(name),
       encode: (chunk) => encodeChunk(name, chunk, this.#mask, this.#host.assignment),

@@ -9,7 +9,8 @@
  *
  * A try may also throw right after such a checkpoint, which then has a mark (chunk-marks.ts). If the
  * retry emits nothing, the earlier chunks stay. Otherwise the retry replaces them, and fails its task
- * unless it has emitted the marked chunks again.
+ * unless it has emitted the marked chunks again. If that retry throws too, the mark records that its
+ * chunks are gone, so that the next try cannot rely on them.
  */
 import type { ChunkMark } from '../../../../model/steps/history.js';
 import { describeEmitter } from '../../../../model/steps/stream.js';
@@ -32,7 +33,8 @@ interface Output {
   readonly usesMarks: boolean;
   /** The mark that an earlier try of this step has left. */
   readonly earlierMark: ChunkMark | undefined;
-  removeMarks(): void;
+  /** Replaces all marks of this step, or removes them. */
+  changeMarks(mark: ChunkMark | null): void;
   /** Withdraws the unkept chunks of earlier tries. */
   reset(): void;
   /** Throws if the chunk is not valid. */
@@ -69,7 +71,7 @@ export class TryStream {
     this.#hooks = hooks;
     this.#output = output;
     this.#dueMark = output.earlierMark;
-    if (this.#dueMark === undefined) output.reset();
+    if (this.#dueMark === undefined || this.#dueMark.isReplaced) output.reset();
   }
 
   readonly emit = (chunk: unknown): void => {
@@ -78,7 +80,7 @@ export class TryStream {
     const json = this.#output.encode(chunk);
 
     if (this.#chunks === 'none') {
-      if (this.#dueMark !== undefined) this.#output.reset();
+      this.#replaceMarkedChunks();
       this.#hooks.beforeFirstChunk?.();
     }
     this.#chunks = 'unkept';
@@ -86,6 +88,13 @@ export class TryStream {
     this.#sinceRead?.repeated.add(json);
     this.#output.append(json);
   };
+
+  #replaceMarkedChunks(): void {
+    if (this.#dueMark === undefined || this.#dueMark.isReplaced) return;
+    this.#dueMark = { ...this.#dueMark, isReplaced: true };
+    this.#output.changeMarks(this.#dueMark);
+    this.#output.reset();
+  }
 
   onCheckpointRead(): void {
     if (this.#sinceRead !== null) return;
@@ -98,16 +107,17 @@ export class TryStream {
 
   /** Call this before a checkpoint is written. */
   onCheckpoint(name: string, keepChunks: boolean | undefined): CheckpointEffect {
-    if (keepChunks !== false) this.checkRepeated();
+    if (keepChunks !== false && this.#chunks !== 'none') this.checkRepeated();
     // If the handler has caught the refusal, its checkpoint would move past the chunks that were lost.
     if (this.#refusal !== null) throw this.#refusal;
     // The new value may replace the value that has the mark.
     if (this.#chunks !== 'unkept') return { chunkMark: this.#dueMark };
 
+    const hasOutdatedMarks = this.#dueMark !== undefined;
     this.#dueMark = undefined;
-    if (keepChunks === undefined) return this.#onUndeclaredCheckpoint(name);
+    if (keepChunks === undefined) return this.#onUndeclaredCheckpoint(name, hasOutdatedMarks);
 
-    this.#output.removeMarks();
+    this.#output.changeMarks(null);
     if (!keepChunks) return {};
     this.#output.flush();
     this.#chunks = 'kept';
@@ -115,20 +125,22 @@ export class TryStream {
     return { keptStep: this.#step };
   }
 
-  #onUndeclaredCheckpoint(name: string): CheckpointEffect {
+  #onUndeclaredCheckpoint(name: string, hasOutdatedMarks: boolean): CheckpointEffect {
     if (this.#output.needsDeclaration) this.#undeclaredCheckpoint ??= name;
     if (!this.#output.usesMarks) return {};
 
     // A retry may rely on the chunks, so they must be stored before the mark is.
     this.#output.flush();
     const emitter = hashEmitter(this.#step);
-    return { chunkMark: { emitter, length: 0, ...this.#sinceRead?.all.read() } };
+    const chunkMark = { emitter, length: 0, ...this.#sinceRead?.all.read() };
+    if (hasOutdatedMarks) this.#output.changeMarks(chunkMark);
+    return { chunkMark };
   }
 
-  /** Fails the task if this try has replaced marked chunks by others. Call this when it returns. */
+  /** Fails the task if the marked chunks are gone, and this try lacks them. Call this when it returns. */
   checkRepeated(): void {
     const mark = this.#dueMark;
-    if (mark === undefined || this.#chunks === 'none' || this.#hasRepeated(mark)) return;
+    if (!mark?.isReplaced || this.#hasRepeated(mark)) return;
 
     this.#refuse(
       `${describeEmitter(this.#step)} has set a checkpoint after its chunks, and its retry has not emitted those chunks again. If a retry continues after the earlier chunks, set the checkpoint with { keepChunks: true }. If a retry replaces them, use { keepChunks: false }. Then retry the task with --fresh`,
@@ -153,7 +165,7 @@ export class TryStream {
     // The checkpoint is stored, so a retry with the corrected code continues after these chunks.
     this.#output.flush();
     this.#output.write({ name: this.#step, checkpoint: null });
-    this.#output.removeMarks();
+    this.#output.changeMarks(null);
     return this.#refuse(
       `${describeEmitter(this.#step)} emits both before and after the checkpoint '${checkpoint}'. If a retry continues after the earlier chunks, set the checkpoint with { keepChunks: true }, and retry the task. If a retry emits those chunks again, use { keepChunks: false }, and retry the task with --fresh`,
     );

@@ -41,3 +41,8 @@ export const getTag = (value: unknown): string =>
 
 export const hasToJson = (value: unknown): value is { toJSON(key: string): unknown } =>
   typeof (value as { readonly toJSON?: unknown } | null | undefined)?.toJSON === 'function';
+
+/** Defines a property as a class defines a method. */
+export function defineHidden(target: object, key: PropertyKey, value: unknown): void {
+  Object.defineProperty(target, key, { value, writable: true, configurable: true });
+}

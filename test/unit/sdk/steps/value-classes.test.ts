@@ -1,7 +1,9 @@
 /** What a step's value loses must fail the task when it is used, and do no harm otherwise. */
+import { isDeepStrictEqual, types } from 'node:util';
+import { z } from 'zod';
 import type { Handler } from '../../../../src/index.js';
 import t from '../../../support/exact-tap.js';
-import { start } from '../../../support/sdk/step-cluster.js';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
 
 class Verdict {}
 class Approved extends Verdict {}
@@ -55,4 +57,105 @@ t.test('other classes, originals and the rows of an ORM can be tested', async (t
 
   await outcomeAfter('1m');
   t.same(log, [false, true, false, { reason: 'expired' }]);
+});
+
+t.test('a RegExp keeps its position, and a query keeps its symbol keys', async (t) => {
+  const [or, gt] = [Symbol.for('or'), Symbol.for('gt')];
+  const query = { [or]: [{ at: { [gt]: new Date(0) } }], limit: 1 };
+  const words = Object.assign(/\w+/g, { lastIndex: 4 });
+
+  const { log, submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step }) => {
+    const first = await step('first', () => ({
+      query: { ...query, [Symbol('private')]: 1, [Symbol.for('code')]: () => {} },
+      words,
+    }));
+    const second = await step('second', () => first);
+    log.push(second.query);
+    return second.words.exec('one two')?.[0];
+  });
+
+  t.equal(await outcomeAfter('1m'), 'two');
+  t.ok(isDeepStrictEqual(log, [query]));
+});
+
+t.test('a symbol key never replaces a field with the same name', async (t) => {
+  const { submit, outcomeAfter } = await start(t);
+  await submit((_, { step }) => step('both', () => ({ 'Symbol(a)': 1, [Symbol.for('a')]: 2 })));
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
+});
+
+t.test("instanceof recognizes zod's error, whose class tests a field", async (t) => {
+  const { submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step }) => {
+    const first = await step('parse', () => z.string().parse(1), ONCE).catch((copy) => copy);
+    const error = await step('again', raise(first), ONCE).catch((copy) => copy);
+    return error instanceof z.ZodError && error.issues[0]?.code;
+  });
+  t.equal(await outcomeAfter('1m'), 'invalid_type');
+});
+
+/** These classes have the members by which bson, decimal.js and dayjs recognize their instances. */
+class ObjectId {
+  get id() {
+    return Buffer.from(this.toJSON(), 'hex');
+  }
+  getTimestamp() {}
+  toHexString() {
+    return this.toJSON();
+  }
+  toJSON() {
+    return 'a1b2';
+  }
+}
+class Decimal {
+  s = -1;
+  e = 0;
+  d = [1, 5000000];
+  get toStringTag() {
+    return '[object Decimal]';
+  }
+  toJSON() {
+    return '-1.5';
+  }
+}
+class Day {
+  $isDayjsObject = true;
+  toISOString() {
+    return this.toJSON();
+  }
+  toJSON() {
+    return new Date(+this).toJSON();
+  }
+  valueOf() {
+    return 1234;
+  }
+}
+
+t.test('a copy has what the constructor of its class reads', async (t) => {
+  const { submit, outcomeAfter } = await start(t);
+  const main: Handler = async (_, { step }) => {
+    const first = await step('first', () => [new ObjectId(), new Decimal(), new Day()]);
+    const copies = await step('second', () => first);
+    const [id, price, day] = copies as unknown as [ObjectId, Decimal, Day];
+    const clone = Reflect.construct(day.constructor, [+day]);
+
+    return {
+      id: [id.id.toString('hex'), id.toHexString()],
+      price: [price.toStringTag, price.s, price.e, price.d],
+      day: [day.$isDayjsObject, types.isDate(day), day instanceof Date, day.toISOString(), clone],
+      parameter: Reflect.get(price, 'toPostgres').call(price),
+      copies,
+    };
+  };
+  await submit(main);
+
+  const at = new Day().toJSON();
+  t.same(await outcomeAfter('1m'), {
+    id: ['a1b2', 'a1b2'],
+    price: ['[object Decimal]', -1, 0, [1, 5000000]],
+    day: [null, true, true, at, at],
+    parameter: '-1.5',
+    copies: ['a1b2', '-1.5', at],
+  });
 });

@@ -11,7 +11,7 @@ import {
   listPrototypes,
 } from '../../../../model/util/class-members.js';
 import { readProperty } from '../../describe-thrown.js';
-import { type Fields, type Scalar, type Shape, SYMBOLS } from './restored-values.js';
+import { type Fields, type Shape, SYMBOLS } from './restored-values.js';
 
 /** Whether an object keeps its content outside its fields, as a Response does. */
 export const isOpaque = (value: object): boolean =>
@@ -62,8 +62,8 @@ export function describeShape(step: string, instance: object, isStoredByToJson: 
 /** Describes the class of an instance such as an ObjectId, of which no field is stored. */
 export function describeScalarShape(step: string, instance: object): Shape {
   const { getters, methods, ...shape } = describeShape(step, instance, false);
-  // Mongoose probes `_bsontype` and `_id`, and then converts the text back to an ObjectId.
-  const isPublic = (name: string): boolean => !name.startsWith('_') && name !== 'constructor';
+  // Mongoose probes `_bsontype` and `_id`, and dayjs probes `$isDayjsObject`. Both then convert the copy.
+  const isPublic = (name: string): boolean => !/^[_$]/.test(name) && name !== 'constructor';
   const fields = Object.getOwnPropertyNames(instance).filter((name) => name !== 'toJSON');
   // MongoDB's driver calls `toBSON`. Without that marker, it would search for an empty object.
   const serializers = '_bsontype' in instance ? ['toBSON'] : [];
@@ -73,32 +73,6 @@ export function describeScalarShape(step: string, instance: object): Shape {
     getters: [...getters, ...fields].filter(isPublic),
     methods: [...methods, ...serializers],
   };
-}
-
-export function describeScalar(instance: object, json: unknown): Scalar {
-  const text = tryConversion(() => `${instance}`);
-  const value = tryConversion(() => {
-    const toPrimitive = (instance as Fields)[Symbol.toPrimitive];
-    return typeof toPrimitive === 'function'
-      ? toPrimitive.call(instance, 'number')
-      : instance.valueOf();
-  });
-  return {
-    ...(text !== String(json) && { text: text as string | null }),
-    ...(value !== json && { value }),
-  };
-}
-
-/** Returns null unless the result fits into JSON. A Temporal object throws in a comparison. */
-function tryConversion(convert: () => unknown): string | number | null {
-  try {
-    const result = convert();
-    return typeof result === 'string' || Number.isFinite(result)
-      ? (result as string | number)
-      : null;
-  } catch {
-    return null;
-  }
 }
 
 /** What a subclass of a built-in class, such as a Map with a `getOrCreate`, adds to its base. */

@@ -6,9 +6,13 @@
  * instead of giving undefined. An instance of a class gets a prototype of markers in place of its
  * class.
  */
+import { types } from 'node:util';
+import { defineHidden } from '../../../../model/util/class-members.js';
+import { getOrCreate } from '../../../../model/util/multimap.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
 import { watchCopy } from './error-classes.js';
+import { createScalarPrototype, restoreScalar, type Scalar, scalars } from './scalars.js';
 import type { StoredError } from './stored-errors.js';
 import { KINDS } from './value-kinds.js';
 
@@ -36,16 +40,6 @@ export interface Shape extends Origin {
   readonly tag?: string;
 }
 
-/**
- * An instance whose `toJSON` returns no object, such as an ObjectId. `text` is the instance in a
- * template, and `value` is the instance in a comparison. Each is missing if it equals the JSON, and
- * null if the instance has none.
- */
-export interface Scalar {
-  readonly text?: string | null;
-  readonly value?: string | number | null;
-}
-
 export type Part =
   | Loss
   | { readonly shape: Shape }
@@ -55,6 +49,9 @@ export type Part =
   /** A name in KINDS, `undefined`, `bigint`, or `dictionary` for an object without a prototype. */
   | { readonly kind: string }
   | { readonly error: StoredError; readonly hasToJson: boolean }
+  /** The object's field with the name `String(Symbol.for(symbol))` has that symbol as its key. */
+  | { readonly symbol: string }
+  | { readonly lastIndex: number }
   | { readonly number: string }
   | { readonly bigint: string };
 /** Equal parts, such as the getters of many rows, are stored once. */
@@ -118,7 +115,8 @@ export function restoreParts(
 }
 
 /** Among the parts of one place, those that create an object come before those that mark it. */
-const getRank = (part: Part): number => ('lost' in part || 'shape' in part ? 1 : 0);
+const getRank = (part: Part): number =>
+  'lost' in part || 'shape' in part || 'lastIndex' in part ? 1 : 0;
 
 type Restorer = (json: unknown, path: Path) => unknown;
 
@@ -131,6 +129,8 @@ function createRestorer(part: Part, options: RestoreOptions): Restorer {
       watchCopy(json as object, { lostClasses: part.classes, onTested: options.onClassTested });
       return json;
     };
+  if ('symbol' in part) return (json) => restoreSymbolKey(json as Fields, Symbol.for(part.symbol));
+  if ('lastIndex' in part) return (json) => Object.assign(json as RegExp, part);
   if ('number' in part) return () => Number(part.number);
   if ('bigint' in part) return () => BigInt(part.bigint);
   if ('error' in part)
@@ -145,6 +145,12 @@ function createRestorer(part: Part, options: RestoreOptions): Restorer {
   return (json) => KINDS[part.kind]?.restore(json as never);
 }
 
+function restoreSymbolKey(object: Fields, symbol: symbol): Fields {
+  setField(object, symbol, object[String(symbol)]);
+  delete object[String(symbol)];
+  return object;
+}
+
 /** Gives an error the fields and the result of its own `toJSON`. */
 function withJson(error: Error, json: unknown): Error {
   const fields = typeof json === 'object' && json !== null ? json : {};
@@ -154,49 +160,26 @@ function withJson(error: Error, json: unknown): Error {
   return Object.defineProperty(error, 'toJSON', { value: () => json, configurable: true });
 }
 
-/**
- * A restored scalar keeps its content in ordinary fields. Otherwise a log would show `{}`, a clone
- * would be empty, and a deep comparison would find all ids equal.
- */
-interface RestoredScalar {
-  readonly storedJson: unknown;
-  readonly storedText?: string | null;
-  readonly storedValue?: string | number | null;
-}
-
-/** The scalars of restored instances, until their shapes are restored. */
-const scalars = new WeakMap<object, Scalar>();
-
-function restoreScalar(json: unknown, scalar: Scalar): RestoredScalar {
-  const instance = {
-    storedJson: json,
-    ...(scalar.text !== undefined && { storedText: scalar.text }),
-    ...(scalar.value !== undefined && { storedValue: scalar.value }),
-  };
-  scalars.set(instance, scalar);
-  return instance;
-}
-
-/** A conversion that the original lacked is left to `markers`, the prototype of its shape. */
-function createScalarPrototype(markers: object): object {
-  const prototype = Object.create(markers);
-  defineHidden(prototype, 'toJSON', function (this: RestoredScalar) {
-    return this.storedJson;
-  });
-  defineHidden(prototype, 'toString', function (this: RestoredScalar) {
-    const { storedText = String(this.storedJson) } = this;
-    return storedText ?? markers.toString.call(this);
-  });
-  defineHidden(prototype, 'valueOf', function (this: RestoredScalar) {
-    const { storedValue = this.storedJson } = this;
-    return storedValue ?? markers.valueOf.call(this);
-  });
-  defineHidden(prototype, Symbol.toPrimitive, undefined);
-  return prototype;
-}
-
 /** PERF: a row of an ORM has a hundred methods, so all rows of a value share their markers. */
 function createInstanceRestorer(shape: Shape, options: RestoreOptions): Restorer {
+  const prototypes = new Map<'fields' | 'scalar' | 'time', object>();
+
+  return (json, path) => {
+    const instance = json as object;
+    const scalar = scalars.get(instance);
+    instances.set(instance, { shape, path, ...(scalar && { scalar }) });
+
+    const scalarForm = types.isDate(instance) ? 'time' : 'scalar';
+    const form = scalar === undefined ? 'fields' : scalarForm;
+    const prototype = getOrCreate(prototypes, form, () => {
+      const markers = createMarkers(shape, options);
+      return form === 'fields' ? markers : createScalarPrototype(markers, form);
+    });
+    return Object.setPrototypeOf(instance, prototype);
+  };
+}
+
+function createMarkers(shape: Shape, options: RestoreOptions): object {
   const fail = (instance: object, name: string): never =>
     failOnUse(shape, [...(instances.get(instance)?.path ?? []), name], options);
 
@@ -211,16 +194,7 @@ function createInstanceRestorer(shape: Shape, options: RestoreOptions): Restorer
     defineHidden(prototype, 'toJSON', function (this: object) {
       return { ...this };
     });
-
-  let scalarPrototype: object | undefined;
-  return (json, path) => {
-    const scalar = scalars.get(json as object);
-    instances.set(json as object, { shape, path, ...(scalar && { scalar }) });
-    if (scalar === undefined) return Object.setPrototypeOf(json, prototype);
-
-    scalarPrototype ??= createScalarPrototype(prototype);
-    return Object.setPrototypeOf(json, scalarPrototype);
-  };
+  return prototype;
 }
 
 function addMarkers(target: object, loss: Loss, path: Path, options: RestoreOptions): object {
@@ -263,8 +237,4 @@ function setField(target: object, key: PropertyKey, value: unknown): void {
     writable: true,
     configurable: true,
   });
-}
-
-function defineHidden(target: object, key: PropertyKey, value: unknown): void {
-  Object.defineProperty(target, key, { value, writable: true, configurable: true });
 }

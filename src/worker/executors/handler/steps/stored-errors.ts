@@ -61,7 +61,12 @@ export interface LossListener {
   onFieldRead(path: string, className: string): void;
 }
 
-const SCALARS = { date: (text: string) => new Date(Number(text)), number: Number, bigint: BigInt };
+const SCALARS = {
+  date: (text: string) => new Date(Number(text)),
+  number: Number,
+  bigint: BigInt,
+  zodTraits: (text: string) => ({ traits: new Set(text.split(' ')) }),
+};
 
 const KNOWN_CLASSES: readonly ErrorClass[] = [
   AggregateError,
@@ -189,6 +194,13 @@ class ErrorCopier {
       const value = readProperty(path.at(-1), name);
       const isRequest = typeof value === 'object' && REQUEST_FIELD.test(name);
       if (isRequest || CREDENTIAL_FIELD.test(name)) continue;
+
+      // zod answers `instanceof ZodError` from these names, and ignores the prototype.
+      const traits = name === '_zod' && readProperty(value, 'traits');
+      if (types.isSet(traits)) {
+        this.#scalars.push([[...this.#keys, name], 'zodTraits', [...traits].join(' ')]);
+        continue;
+      }
 
       const lostClass = isLostInstance(value)
         ? getClassName(value)

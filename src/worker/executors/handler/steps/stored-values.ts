@@ -26,7 +26,6 @@ import type { SecretMask } from '../../secret-mask.js';
 import { describeLostPart, isCollection, isThenable, toLossError } from '../json-loss.js';
 import { hookClasses, listLostClasses } from './error-classes.js';
 import {
-  describeScalar,
   describeScalarShape,
   describeShape,
   isOpaque,
@@ -46,6 +45,7 @@ import {
   type StoredPart,
   SYMBOLS,
 } from './restored-values.js';
+import { describeScalar } from './scalars.js';
 import { storeError, toErrorJson } from './stored-errors.js';
 import { findKind, KINDS, toBuffer } from './value-kinds.js';
 
@@ -191,6 +191,7 @@ class ValueSplitter {
       return this.#copyInstance(value);
 
     this.#addPart({ kind });
+    if (types.isRegExp(value) && value.lastIndex > 0) this.#addPart({ lastIndex: value.lastIndex });
     const fields = isBytes ? [] : Object.keys(value);
     const lostEarlier = losses.get(value)?.lost ?? [];
     this.#addLoss(value, [...fields, ...lostEarlier, ...listSubclassMembers(value, kind)]);
@@ -319,6 +320,7 @@ class ValueSplitter {
       else json[key] = this.copy(field);
       this.#path.pop();
     }
+    if (this.#isExact && !isArray && !isInstance(owner)) this.#copySymbolFields(source, json);
     this.#parents.pop();
 
     for (const name of [...listOwnNames(source), ...hidden]) {
@@ -326,6 +328,27 @@ class ValueSplitter {
     }
     this.#addLoss(owner, lost);
     return json;
+  }
+
+  /** Copies fields such as `[Op.gt]` of Sequelize. Only `Symbol.for` can find a symbol again. */
+  #copySymbolFields(source: object, json: Fields): void {
+    for (const key of Object.getOwnPropertySymbols(source)) {
+      const symbol = Symbol.keyFor(key);
+      if (symbol === undefined || !Object.prototype.propertyIsEnumerable.call(source, key))
+        continue;
+      const field = (source as Fields)[key];
+      if (this.#isLost(field)) continue;
+
+      const name = String(key);
+      if (Object.hasOwn(json, name))
+        throw toLossError(
+          `${formatPath(this.#path)} has both a symbol and a string as the key ${name}`,
+        );
+      this.#addPart({ symbol });
+      this.#path.push(name);
+      json[name] = this.copy(field);
+      this.#path.pop();
+    }
   }
 
   /** JSON cannot hold a cycle, a function or a symbol. */

@@ -4,7 +4,7 @@
  * changes the state that these functions read.
  */
 
-import type { AttemptResult, FinishedState, Task } from '../task.js';
+import type { Attempt, AttemptResult, FinishedState, Task } from '../task.js';
 import { isJob } from '../tasks/kind.js';
 import type { HistoryHeader } from './stored-history.js';
 import { hasTaskRule } from './task-rules.js';
@@ -23,6 +23,16 @@ export const UNDO_LABELS: { readonly [State in UndoState]: string } = {
   done: 'undone',
   outstanding: 'undo outstanding',
 };
+
+/** The `undoReason` of a task that is being undone, and the reason of the attempt that undoes it. */
+export const UNDO_REASON = 'the task was undone';
+
+/** A run that has undone its task is stored as `cancelled`, even if nobody has cancelled the task. */
+export const getShownOutcome = ({
+  outcome,
+  reason,
+}: Pick<Attempt, 'outcome' | 'reason'>): string | null =>
+  outcome === 'cancelled' && reason === UNDO_REASON ? 'undone' : outcome;
 
 /** The `code` of the error of a task whose undoing has begun, but has not been completed. */
 export const UNDO_FAILED = 'undoFailed';

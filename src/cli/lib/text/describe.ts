@@ -1,7 +1,7 @@
 /** Formats tasks and nodes for people. */
 import type { Alert } from '../../../model/alert.js';
 import { formatOtherOptions, TASK_ROWS } from '../../../model/options/task.js';
-import { describeUndoState, UNDO_LABELS } from '../../../model/steps/undo.js';
+import { describeUndoState, getShownOutcome, UNDO_LABELS } from '../../../model/steps/undo.js';
 import { getShownAttempt, getShownLimit, groupRuns } from '../../../model/tasks/attempts.js';
 import { getCondition } from '../../../model/tasks/condition.js';
 import { formatErrorChain } from '../../../model/tasks/error-text.js';
@@ -240,7 +240,10 @@ const formatAttemptTable = ({ attempts }: TaskView): string =>
     numberColumn('ATTEMPT', (run) => String(run.attempt)),
     numberColumn('EPOCH', (run) => String(run.epoch)),
     column('NODE', (run) => run.nodeId),
-    column('OUTCOME', (run) => run.outcome ?? (run.startedAt === null ? 'assigned' : 'running')),
+    column(
+      'OUTCOME',
+      (run) => getShownOutcome(run) ?? (run.startedAt === null ? 'assigned' : 'running'),
+    ),
     numberColumn('TOOK', ({ assignedAt, finishedAt }) =>
       finishedAt === null ? '-' : formatDuration(finishedAt - assignedAt),
     ),

@@ -22,7 +22,7 @@
  * Rules: docs/guides/sagas.md. Reasons: docs/decisions/tasks.md#steps.
  */
 
-import { UNDO_FAILED } from '../../../model/steps/undo.js';
+import { UNDO_FAILED, UNDO_REASON } from '../../../model/steps/undo.js';
 import type { AttemptResult, FinishedState, Task } from '../../../model/task.js';
 import { invariant } from '../../../model/util/invariant.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
@@ -35,9 +35,6 @@ import { append } from './waits.js';
 interface Ending extends Pick<AttemptResult, 'error' | 'errors' | 'nonRetryable'> {
   readonly state: FinishedState;
 }
-
-/** The `undoReason` of a task that is being undone, and the reason of the attempt that undoes it. */
-export const UNDO_REASON = 'the task was undone';
 
 /**
  * Lets a task run again in order to undo its steps, and remembers how the task would have finished.

@@ -1,5 +1,6 @@
 /* Turns the record of a finished task back into a pending task, for a retry (retry.ts). */
 
+import { UNDO_REASON } from '../../../model/steps/undo.js';
 import { FIRST_PLACE, type LinkState, NO_RESULT, type Task } from '../../../model/task.js';
 import { withOptions } from '../../../model/tasks/spec.js';
 import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../../model/workflow.js';
@@ -10,7 +11,7 @@ import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { readTexts } from '../../state/tasks/inputs-on-disk.js';
 import { findOwnHalt } from '../queues/ordered-groups.js';
 import { dropHistory, reopenHistory } from '../steps/manual-retry.js';
-import { beginUndoing, setForced, UNDO_REASON } from '../steps/undo.js';
+import { beginUndoing, setForced } from '../steps/undo.js';
 import { addTask } from './create.js';
 import { markRetried } from './purge.js';
 import {

@@ -2,6 +2,7 @@
  * The rows for attempts in a task's timeline. `task.attempts` has an entry for each *run*, which is
  * one assignment to a node. An attempt has several runs if its handler was suspended in between.
  */
+import { getShownOutcome } from '../../../model/steps/undo.js';
 import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/tasks/attempts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, PageLink } from '../../components/common.js';
@@ -25,13 +26,14 @@ export function listAttemptRows(task: TaskView, now: number): TimeRow[] {
     const last = runs.at(-1) as Run;
     const ranMs = runs.reduce((sum, run) => sum + (run.finishedAt ?? now) - run.assignedAt, 0);
     const which = index === 0 && mayLackRuns(task) ? 'the last ' : '';
+    const outcome = getShownOutcome(last) ?? getOutcome(last);
     const inRuns = runs.length > 1 ? ` in ${which}${runs.length} runs` : '';
 
     return {
       key: `attempt ${first.epoch}`,
       label: <b>Attempt {first.attempt}</b>,
       bars: runs.flatMap((run) => listBars(task, run, now)),
-      summary: `${getOutcome(last).replace('timedOut', 'timed out')}, ${preciseDuration(ranMs)}${inRuns}`,
+      summary: `${outcome.replace('timedOut', 'timed out')}, ${preciseDuration(ranMs)}${inRuns}`,
       details: (
         <>
           <p class="facts-line quiet">

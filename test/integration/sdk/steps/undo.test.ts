@@ -526,6 +526,25 @@ t.test('an undo learns which children have succeeded even if they were deleted',
   t.same(log.at(-1), [[0, 'seat']]);
 });
 
+t.test("a child that is deleted while it owes an undo is left to its parent's undo", async (t) => {
+  const { cluster, client, log, stateAfter } = await startFamily(t);
+  await client.cancel('main', { force: true });
+  await cluster.advance('1m');
+  const owing = await client.listTasks({ undo: 'outstanding' });
+  await client.deleteTask(owing.find(({ id }) => id !== 'main')?.id ?? '');
+
+  await client.cancel('main');
+  t.same(await stateAfter('1m'), ['cancelled', 'done']);
+  // The delete has erased the taxi's history, so its own undo can never run.
+  t.same(log.slice(3), [
+    '-meal',
+    [
+      [0, 'seat'],
+      [2, undefined],
+    ],
+  ]);
+});
+
 t.test('the undo of children that were refused gets an empty list', async (t) => {
   const { client, log, submit, stateAfter } = await startSaga(t);
   const children = [{ name: 'echo', maxAttempts: -1 }];

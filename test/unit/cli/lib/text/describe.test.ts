@@ -1,13 +1,15 @@
 /** How tasks are presented: the names of pending states, attempts, and the axis of a timeline. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { formatConditionNote } from '../../../../../src/cli/lib/text/describe.js';
+import { formatConditionNote, formatTaskDetail } from '../../../../../src/cli/lib/text/describe.js';
 import type { AttemptOutcome } from '../../../../../src/model/task.js';
 import { getShownAttempt, groupRuns } from '../../../../../src/model/tasks/attempts.js';
 import { listReasons, PENDING_CONDITIONS } from '../../../../../src/model/tasks/condition.js';
 import { getPosition, layOutAxis, type Period } from '../../../../../src/model/text/time-axis.js';
+import type { WallTime } from '../../../../../src/model/time.js';
 import t from '../../../../support/exact-tap.js';
 import { packageRoot } from '../../../../support/package-root.js';
+import { ONCE, raise, START, start } from '../../../../support/sdk/step-cluster.js';
 
 t.test('pending tasks have the names of concepts.md', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/concepts.md'), 'utf8');
@@ -46,6 +48,16 @@ t.test(
     t.equal(getShownAttempt({ attempt: 0, attempts, retriedAt: 40 }), 0);
   },
 );
+
+t.test('the run that has undone a failed task is not shown as cancelled', async (t) => {
+  const { client, submit, outcomeAfter } = await start(t);
+  await submit((_, { step }) => step('pay', raise(new Error('no')), { ...ONCE, undo() {} }));
+  await outcomeAfter('1m');
+
+  const text = formatTaskDetail(await client.getTask('main'), START as WallTime);
+  t.match(text, / undone .* the task was undone/);
+  t.notMatch(text, /cancelled/);
+});
 
 const period =
   (kind: Period['kind']) =>

@@ -290,6 +290,8 @@ async function checkCertificates(t: Test): Promise<void> {
   const setup = await startCluster(t, {
     managers: 1,
     plainText: 'a single agent has no TLS',
+    // The worker calls from another network namespace, where the manager cannot look up its user.
+    managerArgs: ['--insecure'],
   });
   const { pebble, commands, run, deploy } = setup;
   const apply = commands.at(-1) ?? '';

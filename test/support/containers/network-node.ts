@@ -98,9 +98,12 @@ export class NetworkNode {
     const worker = spawn('nsenter', [...enter, ...args, ...own, '--json', '--with-parent']);
     createInterface({ input: worker.stderr }).on('line', onLog);
     this.#worker = worker;
-    for await (const line of createInterface({ input: worker.stdout }))
-      if (JSON.parse(line).event === 'ready') return void worker.stdout.resume();
-    throw new Error(`the worker of ${this.name} has ended`);
+
+    // With --json, the worker prints its last error to stdout.
+    let lastLine = '';
+    for await (lastLine of createInterface({ input: worker.stdout }))
+      if (JSON.parse(lastLine).event === 'ready') return void worker.stdout.resume();
+    throw new Error(`the worker of ${this.name} has ended: ${lastLine}`);
   }
 
   /** Resolves with the exit code. */

@@ -1,5 +1,6 @@
 /** The files that a machine gets from cluster.yaml. The same input always gives the same text. */
 
+import { BlockList, isIPv6 } from 'node:net';
 import type { Machine, SettingValue } from './cluster-file.js';
 import {
   API_PORT,
@@ -20,6 +21,24 @@ import type { MachineFacts } from './plan/facts.js';
 
 const HEADER = '# Written by quorate cluster. Change cluster.yaml instead of this file.\n';
 
+const PRIVATE_NETWORKS = new BlockList();
+PRIVATE_NETWORKS.addSubnet('10.0.0.0', 8);
+PRIVATE_NETWORKS.addSubnet('100.64.0.0', 10);
+PRIVATE_NETWORKS.addSubnet('127.0.0.0', 8);
+PRIVATE_NETWORKS.addSubnet('172.16.0.0', 12);
+PRIVATE_NETWORKS.addSubnet('192.168.0.0', 16);
+PRIVATE_NETWORKS.addSubnet('fc00::', 7, 'ipv6');
+
+/**
+ * A worker's metrics name queues and services, and their port asks for no token. So we open that
+ * port only on an address that is known to be private. A host name may stand for a public address.
+ */
+export function hasDefaultMetricsPort(machine: Machine): boolean {
+  const { address, settings } = machine;
+  const isPrivate = PRIVATE_NETWORKS.check(address, isIPv6(address) ? 'ipv6' : 'ipv4');
+  return runsWorker(machine) && isPrivate && settings['listenMetrics'] === undefined;
+}
+
 export const getApiUrl = ({ address }: Machine): string =>
   `https://${formatAddress(address, API_PORT)}`;
 
@@ -39,7 +58,7 @@ export function formatSettings(machine: Machine, machines: readonly Machine[]): 
     // This setting stays after its file is removed. Without it, an agent that finds its data
     // directory empty would create a new cluster.
     tokenFile: JOIN_TOKEN,
-    ...(runsWorker(machine) && { listenMetrics: formatAddress(address, METRICS_PORT) }),
+    ...(hasDefaultMetricsPort(machine) && { listenMetrics: formatAddress(address, METRICS_PORT) }),
     ...machine.settings,
   };
 

@@ -9,7 +9,7 @@
 import { isIP } from 'node:net';
 import { API_PORT, formatAddress, METRICS_PORT, PEER_PORT, runsManager } from '../layout.js';
 import type { Reached } from '../plan/facts.js';
-import { listChangedSettings } from '../settings.js';
+import { hasDefaultMetricsPort, listChangedSettings } from '../settings.js';
 import type { Host } from './host.js';
 import { readFirstLine, runScript, type Session, summarize } from './shell.js';
 
@@ -69,8 +69,7 @@ const isRunningMember = ({ facts }: Reached): boolean =>
 
 function listOwnPorts(machine: Reached): number[] {
   if (runsManager(machine)) return [API_PORT, PEER_PORT];
-  const hasDefaultMetricsPort = machine.settings['listenMetrics'] === undefined;
-  return hasDefaultMetricsPort ? [METRICS_PORT] : [];
+  return hasDefaultMetricsPort(machine) ? [METRICS_PORT] : [];
 }
 
 /**

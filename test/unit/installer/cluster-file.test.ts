@@ -99,6 +99,25 @@ t.test('the order of settings is no reason for a restart', async (t) => {
   ]);
 });
 
+t.test('the port for metrics is open by default only on a private address', async (t) => {
+  const getListenMetrics = (fields: string): string | null => {
+    const { machines } = parse(`package: 0.12.0\nmachines:\n  a1: { ${fields} }`);
+    const settings = formatSettings(machines[0] as Machine, machines);
+    return /^listenMetrics: "(.*)"$/m.exec(settings)?.[1] ?? null;
+  };
+
+  for (const address of ['10.0.0.1', '100.101.0.1', '172.31.0.1', '192.168.1.1'])
+    t.equal(getListenMetrics(`address: ${address}`), `${address}:9464`);
+  t.equal(getListenMetrics('address: "fd00::2"'), '[fd00::2]:9464');
+
+  for (const address of ['203.0.113.7', '172.32.0.1', '2001:db8::2', 'one.example'])
+    t.equal(getListenMetrics(`address: "${address}"`), null, address);
+  t.equal(getListenMetrics('address: 10.0.0.1, role: manager'), null);
+
+  const chosen = 'address: one.example, settings: { listenMetrics: "one.example:9464" }';
+  t.equal(getListenMetrics(chosen), 'one.example:9464');
+});
+
 t.test('a mistake in the file is reported with its line', async (t) => {
   const cases = {
     'machines:\n  a1: { ssh: one }': ':3: a1 needs the key address',

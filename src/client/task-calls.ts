@@ -153,6 +153,15 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
   }
 
   /**
+   * Like `getTask`, but concurrent calls share a request. Returns null if the managers refuse to
+   * share the request, or do not answer within `tryTimeout`.
+   * @internal
+   */
+  getSnapshot(id: string): Promise<TaskView | null> {
+    return this.#waiter.getSnapshot(id);
+  }
+
+  /**
    * Returns the newest unfinished task with this unique key. If there is none, it returns the last
    * finished task with the key that is still kept, or else null. Keys are scoped to a queue, and a
    * task's queue is named after its handler by default.

@@ -4,10 +4,11 @@ import { must } from '../../model/util/invariant.js';
 import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { colorizeState, printResult } from '../../terminal/output.js';
+import { tryRead } from '../lib/command.js';
 import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.js';
 import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.js';
 
-const CONCURRENT_CANCELS = 32;
+const CONCURRENT_CANCELS = 64;
 
 interface Flags extends SelectionFlags {
   readonly reason?: string;
@@ -41,8 +42,8 @@ const cancelOne = (client: Client, taskId: string, flags: Flags): Promise<TaskVi
 
 /**
  * If the named tasks were cancelled one by one, each cancel could free a slot and start the next
- * task. So they are first cancelled in batches, from the end of the list. Each cancel is then
- * repeated to report its outcome. A single task that is left over needs no batch.
+ * task. So they are first cancelled in batches, from the end of the list. The outcome of each cancel
+ * is fetched afterwards. A single task that is left over needs no batch.
  */
 async function cancelTogether(client: Client, taskIds: string[], flags: Flags): Promise<void> {
   const remaining = [...taskIds];
@@ -52,13 +53,24 @@ async function cancelTogether(client: Client, taskIds: string[], flags: Flags): 
   }
 
   const cancelBatch = async (batch: string[]): Promise<Outcomes<TaskView>> => {
-    const requests = batch.map((taskId) => cancelOne(client, taskId, flags));
+    const finish = taskIds.length === 1 ? cancelOne : confirmOrCancel;
+    const requests = batch.map((taskId) => finish(client, taskId, flags));
     await Promise.allSettled(requests);
     return (_, index) => must(requests[index], 'each id has a request');
   };
   await forEachIdInBatches(taskIds, CONCURRENT_CANCELS, cancelBatch, (task) =>
     printResult(flags, task, formatOutcome),
   );
+}
+
+/**
+ * PERF: the snapshots of many tasks share a request. Any task that is not plainly cancelled gets its
+ * own cancel, which reports an error, or begins an undoing that is outstanding.
+ */
+async function confirmOrCancel(client: Client, taskId: string, flags: Flags): Promise<TaskView> {
+  const task = await tryRead(client.getSnapshot(taskId));
+  const isDone = task?.state === 'cancelled' && task.undo !== 'outstanding';
+  return isDone ? task : cancelOne(client, taskId, flags);
 }
 
 function formatOutcome(task: TaskView): string {

@@ -3,32 +3,42 @@
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { defineHandlers, Worker } from '../../../src/index.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { TestCluster } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
+import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(300_000);
 
 const NEW_ROUTES = ['/v1/tasks/update', '/v1/tasks/delete', '/v1/tasks/retry-named'];
 
-/** Forwards to a manager, but refuses the newer routes as 0.13.0 does. */
-async function startOldFront(t: Test, target: string) {
+/** Forwards to a manager, but refuses some routes, as 0.13.0 does with the newer ones. */
+async function startFront(t: Test, target: string, refusedRoutes: readonly string[]) {
   const refused = new Set<string>();
+  const urls: string[] = [];
   const server = createServer((incoming, response) => {
     const { method, url = '', headers } = incoming;
-    if (method === 'POST' && NEW_ROUTES.includes(url)) {
+    urls.push(url);
+    if (method === 'POST' && refusedRoutes.some((route) => url.split('?')[0] === route)) {
       refused.add(url);
       response.writeHead(405, { 'content-type': 'application/problem+json' });
       response.end(JSON.stringify({ code: 'methodNotAllowed', detail: 'use GET, DELETE' }));
       return;
     }
-    const forwarded = request(target + url, { method, headers }, (answer) => {
-      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers));
+    const forwarded = request(target + url, { method, headers }, async (answer) => {
+      // A client that learned the manager's own address would go around the front.
+      const body = await text(answer).catch(() => '');
+      const { 'content-length': _, ...others } = answer.headers;
+      response.writeHead(answer.statusCode ?? 502, others);
+      response.end(body.replaceAll(target, `http://${headers.host}`));
     });
     incoming.pipe(forwarded.on('error', () => response.destroy()));
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.teardown(() => void server.close().closeAllConnections());
-  return { refused, address: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
+  return { refused, urls, address: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
 }
 
 t.test('update, cancel, retry and delete', async (t) => {
@@ -39,7 +49,7 @@ t.test('update, cancel, retry and delete', async (t) => {
   });
   const { client } = cluster;
   const direct = cluster.local.addresses[0] as string;
-  const front = await startOldFront(t, direct);
+  const front = await startFront(t, direct, NEW_ROUTES);
 
   for (const [queue, address] of Object.entries({ current: direct, older: front.address })) {
     const cli = (...words: string[]) => cluster.cli(...words, '--managers', address);
@@ -87,4 +97,64 @@ t.test('update, cancel, retry and delete', async (t) => {
     t.equal((await client.getTask(id)).id, id, 'a task may be named like a route');
     await client.deleteTask(id);
   }
+});
+
+t.test('a cancel of named tasks sends single calls only where they are needed', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    plainText: 'a proxy reads the requests',
+    managers: 1,
+    workers: [],
+  });
+  const { client } = cluster;
+  const direct = cluster.local.addresses[0] as string;
+
+  const effects: string[] = [];
+  const handlers = defineHandlers({
+    done: () => null,
+    async reserve(_: null, { step, waitForSignal }) {
+      await step('hold', () => {}, { undo: () => void effects.push('release') });
+      await waitForSignal('paid');
+    },
+  });
+  const worker = new Worker({ managers: [direct], handlers, logger: silentLogger });
+  await worker.start();
+  t.teardown(() => worker.close({ timeout: 0 }));
+
+  await client.run('done', null, { id: 'done' });
+  await client.submit('reserve', null, { id: 'seat' });
+  await waitFor('the wait for the payment', async () => {
+    const checkpoints = await client.listCheckpoints('seat');
+    return checkpoints.some(({ name }) => name === 'paid') || null;
+  });
+  t.equal((await client.cancel('seat', { force: true })).undo, 'outstanding');
+
+  async function cancelThroughFront(refusedRoutes: string[], ...others: string[]) {
+    const front = await startFront(t, direct, refusedRoutes);
+    const submitted = await client.submitMany(Array.from({ length: 70 }, () => ({ name: 'idle' })));
+    const ids = submitted.map(({ id }) => id);
+
+    const result = await cluster.cli('cancel', ...ids, ...others, '--managers', front.address);
+    t.same(
+      result.stdout.split('\n').slice(0, ids.length),
+      ids.map((id) => `${id}  cancelled`),
+    );
+    const singles = front.urls.flatMap((url) => /^\/v1\/tasks\/(.+)\/cancel$/.exec(url)?.[1] ?? []);
+    return { ...result, ids, singles };
+  }
+
+  const shared = await cancelThroughFront([], 'done', 'seat', 'absent');
+  // On a slow machine, some snapshots may be replaced by single calls.
+  t.ok(shared.ids.some((id) => !shared.singles.includes(id)));
+  t.same(shared.singles.filter((id) => !shared.ids.includes(id)).sort(), [
+    'absent',
+    'done',
+    'seat',
+  ]);
+  t.match(shared.stderr, /taskFinished.*taskNotFound/s);
+  t.equal((await client.waitFor('seat')).undo, 'done');
+  t.same(effects, ['release']);
+
+  const refused = await cancelThroughFront(['/v1/waits']);
+  t.equal(refused.code, 0, 'a proxy may forbid the shared request');
+  t.same(new Set(refused.singles), new Set(refused.ids));
 });

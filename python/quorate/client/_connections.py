@@ -228,7 +228,8 @@ def _close_all(lists: list[deque[tuple[HTTPConnection, float]]]) -> None:
 
 def _was_closed(connection: HTTPConnection) -> bool:
     """An idle connection becomes readable when the server closes it."""
-    with selectors.DefaultSelector() as selector:
+    # PERF: epoll needs four system calls where poll needs one, and threads compete for the GIL after each.
+    with getattr(selectors, "PollSelector", selectors.DefaultSelector)() as selector:
         selector.register(connection.sock, selectors.EVENT_READ)
         return bool(selector.select(0))
 

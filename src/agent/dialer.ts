@@ -24,8 +24,8 @@ export class AgentDialer {
   }
 
   /** `loadWebSockets` or `expectManager` must have been called first. */
-  readonly open: OpenDialer = (credentials) => {
-    const remote = this.#openRemote?.(credentials);
+  readonly open: OpenDialer = (credentials, warn) => {
+    const remote = this.#openRemote?.(credentials, warn);
     let token = credentials.token ?? '';
     return {
       dial: (address, events, cluster) =>

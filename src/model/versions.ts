@@ -148,6 +148,8 @@ export const RULES = {
   undoingKeepsDependencies: 11,
   /** A service records the versions whose rollouts have failed (`failedVersions`). */
   failedVersions: 11,
+  /** A worker that has proved its `previousKey` moves its node to another join token. */
+  tokenRotation: 11,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -338,7 +338,7 @@ export class WorkerSession {
 
       this.#parts.logger.log(
         'warn',
-        'no leader is found: running tasks continue, and no new ones arrive',
+        'this worker has no connection to a leader: running tasks continue, and no new ones arrive',
         { managers: this.#parts.connection.summary() },
       );
     }

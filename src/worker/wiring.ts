@@ -207,6 +207,7 @@ export class WorkerParts implements WorkerContext {
     const credentials = { token: this.token, nodeId, file: keysFile };
     const open: typeof openConnections = embedded?.connect ?? openConnections;
     this.connection = open(managers, credentials, (error) => this.lifecycle.onFatal(error));
+    this.connection.onWarning?.((text) => this.logger.log('warn', text));
     this.#serveRequests(this.connection);
     this.#searchKnownManagers();
   }

@@ -114,6 +114,8 @@ export interface WorkerCredential {
   readonly key: string | null;
   /** Set for the worker of an agent without TLS, which is an admin and may take any node name. */
   readonly isAgent?: true;
+  /** The key that the worker has used with its previous token, and has proved to hold. */
+  readonly previousKey?: string;
 }
 
 /**

@@ -99,6 +99,16 @@ export const CertificateBodySchema = Closed({
       maxItems: 16,
     }),
   ),
+  previous: Type.Optional(
+    Type.Object(
+      { publicKey: Pem, signature: Type.String({ maxLength: 512 }) },
+      {
+        additionalProperties: false,
+        description:
+          "Moves a worker's node to the token of this request. It has the worker's previous key, and that key's signature of the new `publicKey` (ECDSA with SHA-256, in base64)",
+      },
+    ),
+  ),
 });
 
 export type CertificateBody = Static<typeof CertificateBodySchema>;
@@ -128,6 +138,12 @@ export const NodeTokenBodySchema = Closed({
     pattern: '^[a-z0-9]{40}$',
     description: 'Random characters. The worker chooses them, so that it can repeat the request',
   }),
+  previousSecret: Type.Optional(
+    Type.String({
+      maxLength: 128,
+      description: "The node's secret so far. It moves the node to the token of this request",
+    }),
+  ),
 });
 
 const LeftoverSchema = Type.Object({

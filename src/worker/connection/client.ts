@@ -46,6 +46,7 @@ export class ConnectionClient implements ConnectionPort {
   #handleExec: (request: ExecRequest) => Promise<ExecResponse> = () =>
     Promise.resolve({ code: 'execNotAllowed', detail: 'this worker runs no commands' });
   #onManagers: (addresses: readonly string[]) => void = () => {};
+  #onWarning: (text: string) => void = () => {};
   #lastId = 0;
   #closed = false;
 
@@ -94,6 +95,9 @@ export class ConnectionClient implements ConnectionPort {
       }
       case 'managers':
         this.#onManagers(event.addresses);
+        return;
+      case 'warning':
+        this.#onWarning(event.text);
         return;
       case 'request':
         void this.#respond(event.address, event.request);
@@ -168,6 +172,10 @@ export class ConnectionClient implements ConnectionPort {
 
   onManagers(listener: (addresses: readonly string[]) => void): void {
     this.#onManagers = listener;
+  }
+
+  onWarning(listener: (text: string) => void): void {
+    this.#onWarning = listener;
   }
 
   onLog(readLog: (request: LogRequest) => Promise<LogResponse>): void {

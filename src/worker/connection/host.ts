@@ -13,9 +13,10 @@ import {
   sharedClock,
   type ThreadData,
 } from './thread.js';
+import type { Warn } from './token-rotation.js';
 
 /** Creates what opens the sockets of one worker. */
-export type OpenDialer = (credentials: WorkerCredentials) => {
+export type OpenDialer = (credentials: WorkerCredentials, warn: Warn) => {
   readonly dial: Dial;
   readonly usesSystemCas?: boolean;
   setToken(token: string): void;
@@ -50,7 +51,7 @@ export function hostConnections(data: ThreadData, openDialer: OpenDialer): void 
 
   function open(worker: number, credentials: WorkerCredentials): void {
     blockedMs ??= watchMainLoop(data);
-    const dialer = openDialer(credentials);
+    const dialer = openDialer(credentials, (text) => emit(worker, { type: 'warning', text }));
     const options = {
       dial: dialer.dial,
       usesSystemCas: dialer.usesSystemCas === true,

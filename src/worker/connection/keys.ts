@@ -1,4 +1,4 @@
-import { createPublicKey, generateKeyPair, X509Certificate } from 'node:crypto';
+import { createPublicKey, generateKeyPair, sign, X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
@@ -16,11 +16,13 @@ import {
 } from '../../client/transport/http-call.js';
 import type { WallTime } from '../../model/time.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
-import { type ErrorCode, fromProblem, isPermanent } from '../../protocol/errors.js';
+import { type ErrorCode, fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { RequestInput } from '../../protocol/http.js';
 import { parseToken, pinsCa } from '../../protocol/token.js';
+import type { CertificateBody } from '../../protocol/schemas/access.js';
 import type { RequestResult, Unreachable } from '../../protocol/transport.js';
 import type { Clock, Timer } from '../../shared/clock.js';
+import { describeRefusal, isRefusal, type Warn } from './token-rotation.js';
 
 /** The credentials of a worker. */
 export interface WorkerCredentials {
@@ -44,6 +46,8 @@ interface StoredKeys {
 interface ParsedKeys {
   readonly cas: readonly string[];
   readonly tls: TlsOptions;
+  /** The id of the join token that has obtained the certificate. */
+  readonly tokenId: string | undefined;
   /** All in milliseconds since 1970. */
   readonly validAt: number;
   readonly renewAt: WallTime;
@@ -60,8 +64,8 @@ const MIN_RENEWAL_INTERVAL_MS = 10_000;
 /**
  * The certificate of a worker. The worker gets the first one with its token, and renews it in time.
  * It checks the certificate when it opens a connection, and every hour. The node's name belongs to
- * the worker's key, so the key stays the same until it is revoked, and a request whose response was
- * lost can be repeated.
+ * the worker's key, so the key stays the same until it is revoked or the worker gets a new token
+ * (token-rotation.ts), and a request whose response was lost can be repeated.
  */
 export class WorkerKeys {
   #credentials: WorkerCredentials;
@@ -76,10 +80,16 @@ export class WorkerKeys {
   /** Why a manager rejected the current certificate, or null. */
   #rejection: ErrorCode | null = null;
   #renewedAt = Number.NEGATIVE_INFINITY;
+  /** The key for the certificate of a new token. It stays the same if that request is repeated. */
+  #nextKey: string | null = null;
+  /** The new token to which the cluster has refused to move the node, or null. */
+  #refusedToken: string | null = null;
+  readonly #warn: Warn;
 
-  constructor(credentials: WorkerCredentials, clock: Clock) {
+  constructor(credentials: WorkerCredentials, clock: Clock, warn: Warn = () => {}) {
     this.#credentials = credentials;
     this.#clock = clock;
+    this.#warn = warn;
     this.#current = credentials.file === null ? null : read(credentials.file, credentials);
     this.#privateKey = this.#current?.tls.key ?? null;
     this.#checkTimer = clock.after(CHECK_INTERVAL_MS, () => this.#check());
@@ -109,6 +119,8 @@ export class WorkerKeys {
     // worker authenticates with its token.
     if (!this.usesCertificate) return {};
     this.#address = address;
+    if (this.#hasNewToken) await this.#runAlone(() => this.#rotateToken(address));
+
     if (this.#current === null || this.#needsToken) {
       await this.#renew(address);
     } else if (this.#isRenewalDue(this.#current)) {
@@ -134,6 +146,12 @@ export class WorkerKeys {
   /** Whether the certificate was rejected for good, so that only the token can obtain another. */
   get #needsToken(): boolean {
     return this.#rejection !== null && isPermanent(this.#rejection) && this.#hasJoinToken;
+  }
+
+  get #hasNewToken(): boolean {
+    const { token } = this.#credentials;
+    if (this.#current === null || !this.#hasJoinToken || this.#needsToken) return false;
+    return token !== this.#refusedToken && parseToken(token ?? '')?.id !== this.#current.tokenId;
   }
 
   #hasWrongDates({ validAt, expiresAt }: ParsedKeys): boolean {
@@ -173,7 +191,12 @@ export class WorkerKeys {
   }
 
   #renew(address: string): Promise<void> {
-    this.#renewing ??= this.#requestCertificate(address).finally(() => {
+    return this.#runAlone(() => this.#requestCertificate(address));
+  }
+
+  /** The connections to all managers share one request for a certificate. */
+  #runAlone(request: () => Promise<void>): Promise<void> {
+    this.#renewing ??= request().finally(() => {
       this.#renewing = null;
     });
     return this.#renewing;
@@ -181,28 +204,60 @@ export class WorkerKeys {
 
   /** Authenticates with the current certificate, or the token if that is missing or rejected. */
   async #requestCertificate(address: string): Promise<void> {
-    const { token, nodeId, file } = this.#credentials;
     const current = this.#current;
     const usesToken = current === null || this.#needsToken;
+    this.#privateKey ??= await generateKey();
 
-    if (this.#privateKey === null) {
-      const { privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
-      this.#privateKey = privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
+    const credentials = usesToken ? this.#withToken() : { trust: async () => current.tls };
+    try {
+      await this.#obtainCertificate(address, this.#privateKey, credentials);
+    } catch (error) {
+      if (!(error instanceof QuorateError)) throw error;
+      if (usesToken) this.#onTokenRejected(error.code);
+      else this.onRejected(current.tls, error.code);
+      throw error;
     }
-    const key = this.#privateKey;
-    const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
+  }
 
-    const credentials = usesToken
-      ? { trust: createTrust(token ?? undefined), ...(token !== null && { token }) }
-      : { trust: async () => current.tls };
-    const body = { kind: 'worker', name: nodeId, publicKey } as const;
+  async #rotateToken(address: string): Promise<void> {
+    const { token } = this.#credentials;
+    const previousKey = (this.#current as ParsedKeys).tls.key as string;
+    this.#nextKey ??= await generateKey();
+
+    const signature = sign('sha256', Buffer.from(toPublicKey(this.#nextKey)), previousKey);
+    const previous = {
+      publicKey: toPublicKey(previousKey),
+      signature: signature.toString('base64'),
+    };
+    try {
+      await this.#obtainCertificate(address, this.#nextKey, this.#withToken(), { previous });
+      this.#nextKey = null;
+    } catch (error) {
+      if (!isRefusal(error)) throw error;
+      this.#refusedToken = token;
+      this.#warn(describeRefusal(error));
+    }
+  }
+
+  #withToken(): HttpTransportOptions {
+    const { token } = this.#credentials;
+    return { trust: createTrust(token ?? undefined), ...(token !== null && { token }) };
+  }
+
+  /** Gets a certificate for `key`, and stores both. Rejects with a QuorateError if it is refused. */
+  async #obtainCertificate(
+    address: string,
+    key: string,
+    credentials: HttpTransportOptions,
+    proof: Pick<CertificateBody, 'previous'> = {},
+  ): Promise<void> {
+    const { nodeId, file } = this.#credentials;
+    const body = { kind: 'worker', name: nodeId, publicKey: toPublicKey(key), ...proof } as const;
     const result = await this.#call(address, 'issueCertificate', body, credentials);
 
     if (result.kind !== 'ok') {
       const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
       if (rejection === undefined) throw new Error((result as Unreachable).reason);
-      if (usesToken) this.#onTokenRejected(rejection.code);
-      else this.onRejected(current.tls, rejection.code);
       throw fromProblem(rejection);
     }
 
@@ -239,13 +294,21 @@ export class WorkerKeys {
   }
 }
 
+async function generateKey(): Promise<string> {
+  const { privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
+  return privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
+}
+
+const toPublicKey = (key: string): string =>
+  createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
+
 const isDateError = (code: ErrorCode | null): boolean =>
   code === 'certificateExpired' || code === 'certificateNotYetValid';
 
 /** Throws if the key or the certificate is damaged. */
 function parse({ key, certificate, chain, cas }: StoredKeys): ParsedKeys {
   const pem = { ca: [...cas], cert: [certificate, ...chain].join('\n'), key };
-  const { validFrom, validTo } = new X509Certificate(certificate);
+  const { validFrom, validTo, subjectAltName } = new X509Certificate(certificate);
   const expiresAt = Date.parse(validTo);
   return {
     cas,
@@ -255,6 +318,7 @@ function parse({ key, certificate, chain, cas }: StoredKeys): ParsedKeys {
       servername: CLUSTER_NAME,
       checkServerIdentity: isManager,
     },
+    tokenId: parseCertificateSubject(subjectAltName)?.token,
     renewAt: expiresAt - (expiresAt - Date.parse(validFrom)) * RENEWAL_FRACTION,
     validAt: Date.parse(validFrom),
     expiresAt,

@@ -56,6 +56,8 @@ export type ConnectionEvent =
   | { readonly type: 'leaseAcquired'; readonly epoch: number }
   /** Managers have joined, left or moved since the registration. */
   | { readonly type: 'managers'; readonly addresses: readonly string[] }
+  /** A text for the worker's log. */
+  | { readonly type: 'warning'; readonly text: string }
   /** A request of a manager. */
   | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
   /**

@@ -40,6 +40,8 @@ export interface ConnectionPort extends Transport {
   setToken?(token: string): void;
   /** Sets the listener that gets all managers whenever they change after a registration. */
   onManagers?(listener: (addresses: readonly string[]) => void): void;
+  /** Sets the listener that gets the warnings about the worker's credential. */
+  onWarning?(listener: (text: string) => void): void;
   /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
   /** Sets the handler for requests to run commands in instances. The handler must not reject. */

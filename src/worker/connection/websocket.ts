@@ -55,13 +55,13 @@ function reportFailure(events: DialEvents, error: Error, address: string): void 
   else reportRejection(events, permanentError);
 }
 
-export const openDialer: OpenDialer = (credentials) => {
+export const openDialer: OpenDialer = (credentials, warn) => {
   if (hasSystemCa(credentials.token)) {
-    const dial = guardToken(createNodeTokenDialer(new NodeToken(credentials)), credentials);
+    const dial = guardToken(createNodeTokenDialer(new NodeToken(credentials, warn)), credentials);
     return { dial, usesSystemCas: true, setToken: () => {}, close: () => {} };
   }
 
-  const keys = new WorkerKeys(credentials, systemClock);
+  const keys = new WorkerKeys(credentials, systemClock, warn);
   return {
     dial: guardToken(createDialer(keys), keys),
     usesSystemCas: !keys.usesCertificate,

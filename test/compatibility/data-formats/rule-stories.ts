@@ -7,7 +7,7 @@
  */
 
 import type { ReportItem } from '../../../src/model/command.js';
-import { taskId } from '../../../src/model/ids.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/util/invariant.js';
 import type { Rule } from '../../../src/model/versions.js';
 import { item, submit } from '../../support/cluster/replicas.js';
@@ -22,6 +22,7 @@ import {
   type Entry,
   job,
   putSchedule,
+  putToken,
   retry,
   S,
   SKIPS_OVERLAP,
@@ -234,6 +235,17 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
     deleted() {
       const cluster = new RetryStory().start('a', { unique: { key: 'k', onConflict: 'coalesce' } });
       cluster.end('a', 'succeeded').accepts(add(job('b', {}, 'a')), deleteTask('a'));
+    },
+  },
+
+  tokenRotation: {
+    newToken() {
+      const claim = (tokenId: string, key: string, proof = {}) => {
+        const worker = { nodeId: nodeId('w'), tokenId, key, renewsKey: null, ...proof };
+        return { type: 'issueCertificate', id: `worker/w/${key}`, worker } as const;
+      };
+      const cluster = new RetryStory().accepts(putToken('a'), putToken('b'), claim('a', 'k1'));
+      cluster.apply(claim('b', 'k2', { previousKey: 'k1' }));
     },
   },
 };

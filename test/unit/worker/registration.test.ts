@@ -174,7 +174,7 @@ t.test('start retries until there is a cluster, and logs why it is waiting', asy
   void worker.start().then(() => {
     ready = true;
   });
-  const warnings = (): string[] => logged.filter((line) => /no leader is found/.test(line));
+  const warnings = (): string[] => logged.filter((line) => /no connection to a leader/.test(line));
 
   await clock.advance(4900);
   t.same(warnings(), [], 'a wait as short as an election is not logged');

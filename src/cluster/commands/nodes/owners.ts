@@ -2,7 +2,8 @@
  * Decides who may use the name of a node. If any worker could register as `db-1`, it would get the
  * tasks and secrets of that node. So a worker *claims* a name, and its join token and TLS key
  * become the name's *owner*. Another worker with the same token may take the name once the node is
- * lost.
+ * lost. A worker that restarts with a new token proves that it holds the owner's key, and so moves
+ * the name to the new token. It gets a new key too, so that a copy of its old disk is locked out.
  *
  * Revoking a token frees its names, but a node keeps its instances until they are replaced, and a
  * worker that claims to hold them gets their secrets. So the name of an existing node goes only to
@@ -22,6 +23,7 @@ import { isWithin, scopeOf } from '../../../model/access/scope.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { Node } from '../../../model/node.js';
+import { hasRule } from '../../../model/versions.js';
 import { sameJson } from '../../codec/json.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 
@@ -48,6 +50,13 @@ export function ownsNode(
   const owner = access.nodeOwners.get(nodeId);
   return owner?.key === key && owner.token.id === tokenId;
 }
+
+/** Whether the name belongs to the key that the worker has used with its previous token. */
+export const hadNode = (
+  { access }: ClusterState,
+  nodeId: NodeId,
+  { previousKey }: WorkerCredential,
+): boolean => previousKey !== undefined && access.nodeOwners.get(nodeId)?.key === previousKey;
 
 /**
  * The name of the agent whose token owns this node's name, or undefined. An *agent* is a manager
@@ -87,12 +96,14 @@ export function checkClaim(
   // An agent with a new token gets its node back at once, and with it its attempts and volumes.
   if (isAgentNode(state, nodeId, token.manager) && owner?.token.id !== token.id) return null;
 
-  if (wasUsed(owner) && owner?.token.id !== claimant.tokenId)
+  const isRotation = hasRule(state, 'tokenRotation') && hadNode(state, nodeId, claimant);
+  if (wasUsed(owner) && owner?.token.id !== claimant.tokenId && !isRotation)
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
 
   const node = state.nodes.get(nodeId);
   if (node !== undefined && !coversNode(token, node))
     return { code: 'nodeOwned', nodeId, reason: 'narrowerToken' };
+  if (isRotation) return null;
 
   const isAlive = node !== undefined && node.state !== 'lost';
   const isReserved =

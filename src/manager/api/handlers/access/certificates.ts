@@ -6,13 +6,10 @@
  * is the node id or server id in that certificate. It is null for a token.
  */
 
-import { X509Certificate } from 'node:crypto';
+import { verify, X509Certificate } from 'node:crypto';
 import { computeFingerprint } from '../../../../client/access/fetch-ca.js';
-import { checkClaim } from '../../../../cluster/commands/nodes/owners.js';
 import type { CertificateAuthority } from '../../../../model/access/credentials.js';
-import type { Command } from '../../../../model/command.js';
-import { nodeId as toNodeId } from '../../../../model/ids.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { type FieldPath, fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { CertificateBody } from '../../../../protocol/schemas/access.js';
 import {
   createCa,
@@ -29,13 +26,13 @@ import type { Replica } from '../../../replica/replica.js';
 import { tooManyCalls } from '../../../shared/errors.js';
 import { type Caller, permissionDenied } from '../../../shared/roles.js';
 import { getTrustedCas } from '../../access/client-certificate.js';
-import { ownershipError } from '../../access/node-owners.js';
 import { toNodeKey } from '../../access/node-token.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeForRevision, proposeOrThrow } from '../propose.js';
 import { identifyCall } from '../repeated-calls.js';
 import { listOldCaUsers } from './ca-users.js';
+import { requireWorkerClaim } from './worker-claim.js';
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
 const MAX_WAITING = 100;
@@ -81,7 +78,7 @@ export function certificateHandlers({
       if (!replica.leadershipConfirmed) await replica.read();
 
       const { kind, name, publicKey, hosts = [] } = body;
-      const key = requireKeyFingerprint(publicKey);
+      const key = requireKeyFingerprint(publicKey, ['publicKey']);
       if (kind === 'manager') requireMember(replica, caller, body);
       // A new cluster commits its CA shortly after its first token.
       if (cas().length === 0 && keyring != null)
@@ -92,7 +89,8 @@ export function certificateHandlers({
         );
 
       const ca = requireNewestCa();
-      const worker = kind === 'worker' ? requireWorkerClaim(replica, caller, name, key) : null;
+      const keys = { key, previousKey: requirePreviousKey(body) };
+      const worker = kind === 'worker' ? requireWorkerClaim(replica, caller, name, keys) : null;
       const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
       const certificate = issueCertificate(random, ca, {
         holder,
@@ -114,7 +112,8 @@ export function certificateHandlers({
 
     // Like `issueCertificate`, for a worker that proves its identity with a secret. The same
     // command records who owns the node's name.
-    createNodeToken: async ({ body: { nodeId: name, secret } }, { caller = null }) => {
+    createNodeToken: async ({ body }, { caller = null }) => {
+      const { nodeId: name, secret, previousSecret } = body;
       if (caller === null)
         throw new QuorateError(
           'invalidRequest',
@@ -123,7 +122,10 @@ export function certificateHandlers({
       requireOwnIdentity(caller, { kind: 'worker', name });
 
       if (!replica.leadershipConfirmed) await replica.read();
-      const worker = requireWorkerClaim(replica, caller, name, toNodeKey(secret));
+      const worker = requireWorkerClaim(replica, caller, name, {
+        key: toNodeKey(secret),
+        previousKey: previousSecret === undefined ? null : toNodeKey(previousSecret),
+      });
       const id = `worker/${name}/node-token`;
       return proposeForRevision(replica, { type: 'issueCertificate', id, worker }, caller);
     },
@@ -185,12 +187,23 @@ function requireOwnIdentity(
     );
 }
 
-function requireKeyFingerprint(publicKey: string): string {
+function requireKeyFingerprint(publicKey: string, path: FieldPath): string {
   try {
     return keyFingerprint(parsePublicKey(publicKey));
   } catch (error) {
-    throw fieldError(['publicKey'], `${(error as Error).message}`);
+    throw fieldError(path, `${(error as Error).message}`);
   }
+}
+
+/** Returns the fingerprint of a worker's previous key. A public key alone would prove nothing. */
+function requirePreviousKey({ publicKey, previous }: CertificateBody): string | null {
+  if (previous === undefined) return null;
+
+  const fingerprint = requireKeyFingerprint(previous.publicKey, ['previous', 'publicKey']);
+  const signature = Buffer.from(previous.signature, 'base64');
+  if (!verify('sha256', Buffer.from(publicKey), previous.publicKey, signature))
+    throw fieldError(['previous', 'signature'], 'the previous key has not signed this public key');
+  return fingerprint;
 }
 
 /**
@@ -219,35 +232,6 @@ function requireMember(
     'certificateUntrusted',
     `${reason}: join as a new server with quorate join --rejoin`,
   );
-}
-
-type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['worker']>;
-
-/**
- * Returns the claim with which a worker asks to own the node `name`. The state machine's `apply`
- * decides on the claim. This throws early if it must fail, to save a signature and a log entry.
- */
-function requireWorkerClaim(
-  replica: Replica,
-  caller: Caller,
-  name: string,
-  key: string,
-): WorkerClaim {
-  const nodeId = toNodeId(name);
-  // A renewal must keep the key, or a thief with a copy of it could lock out the real worker.
-  if (caller.key !== undefined && caller.key !== key)
-    throw new QuorateError(
-      'certificateUntrusted',
-      `a renewal cannot change the key of node ${name}: send the same public key, or use a join token`,
-    );
-  const claim = { nodeId, key, tokenId: caller.token, renewsKey: caller.key ?? null };
-  if (claim.renewsKey !== null) return claim;
-
-  // Check as if all name reservations had expired, and leave those to `apply`: in an idle cluster
-  // the state's time is out of date.
-  const rejection = checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY);
-  if (rejection !== null) throw ownershipError(replica, rejection);
-  return claim;
 }
 
 /** The fingerprint of the CA that new tokens refer to, or null if the cluster has no CA. */

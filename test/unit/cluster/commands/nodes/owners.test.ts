@@ -7,6 +7,7 @@
 import { MAX_NODE_OWNERS, type Token } from '../../../../../src/model/access/credentials.js';
 import type { Command } from '../../../../../src/model/command.js';
 import { nodeId } from '../../../../../src/model/ids.js';
+import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.js';
 import { bare, Cluster, register } from '../../../../support/cluster/replicas.js';
 import t from '../../../../support/exact-tap.js';
 
@@ -161,4 +162,34 @@ t.test('a renewal cannot change the key', async () => {
   cluster.apply(putToken('a'), issueCertificate('a', 'k1'));
   cluster.one(issueCertificate('a', 'k2', 'k1'), 'credentialRevoked');
   cluster.one(issueCertificate('a', 'k1', 'k1'), 'ok');
+});
+
+t.test('the holder of the key moves a living node to a token that covers it', async (t) => {
+  const rotate = (tokenId: string, key: string, previousKey: string): Command => ({
+    type: 'issueCertificate',
+    id: 'worker/n/2',
+    worker: { nodeId: NODE, tokenId, key, renewsKey: null, previousKey },
+  });
+  const join = (cluster: Cluster): Cluster => {
+    cluster.apply(putToken('a'), putToken('b'), putToken('team', { queues: ['team-*'] }));
+    cluster.apply(issueCertificate('a', 'k1'), registerAs('a', 'k1'));
+    return cluster;
+  };
+
+  const cluster = join(new Cluster());
+  t.match(cluster.one(rotate('b', 'k2', 'guess'), 'nodeOwned'), { reason: 'otherToken' });
+  t.match(cluster.one(rotate('team', 'k2', 'k1'), 'nodeOwned'), { reason: 'narrowerToken' });
+  cluster.one(rotate('b', 'k2', 'k1'), 'ok');
+  // The response was lost.
+  cluster.one(rotate('b', 'k2', 'k1'), 'ok');
+
+  cluster.one(registerAs('a', 'k1'), 'credentialRevoked');
+  cluster.one(rotate('a', 'k3', 'k1'), 'nodeOwned');
+  cluster.one({ type: 'removeToken', id: 'a' }, 'ok');
+  cluster.one(registerAs('b', 'k2'), 'registered');
+
+  const old = new Cluster();
+  for (const { state } of [old.leader, old.follower, old.restarted])
+    state.version = OLDEST_PEER_VERSION;
+  t.match(join(old).one(rotate('b', 'k2', 'k1'), 'nodeOwned'), { reason: 'otherToken' });
 });

@@ -34,7 +34,6 @@ t.test(
       perGroup: { concurrency: 1 },
       groupLimits: { acme: { concurrency: 2 } },
       maxPending: 100,
-      weight: 2,
     };
     await web.queues.update('mail-a', limits);
     await web.queues.pause('mail-a');
@@ -63,6 +62,8 @@ t.test('the grant changes no other setting, and no queue of another team', async
     { retention: { failed: 0 } },
     { retention: null },
     { defaults: { maxAttempts: 1 } },
+    { weight: 2 },
+    { weight: null },
     { ordered: true },
     { haltOnFailure: false },
   ]) {

@@ -8,7 +8,10 @@ import type { QueueSettings } from '../../../../model/queue.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { Caller } from '../../../shared/roles.js';
 
-/** A limit decides when tasks start. The other settings can delete tasks, or change how they run. */
+/**
+ * A limit only holds the queue's own tasks back. The other settings can delete tasks, change how
+ * they run, or take slots from other teams.
+ */
 const IS_LIMIT: Record<keyof QueueSettings, boolean> = {
   concurrency: true,
   rateLimit: true,
@@ -16,7 +19,7 @@ const IS_LIMIT: Record<keyof QueueSettings, boolean> = {
   perGroup: true,
   groupLimits: true,
   maxPending: true,
-  weight: true,
+  weight: false,
   ordered: false,
   haltOnFailure: false,
   retention: false,

@@ -49,7 +49,7 @@ export class SecretMask {
       // Masking too much does little harm, so more is masked than is forbidden.
       for (const text of [...parts, ...lines, ...listUrlForms(value.trim())]) {
         if (text.length >= MIN_SECRET_LENGTH)
-          maskedTexts.add(unwrap(toLatin1(text))).add(toLatin1(escapeJson(text)));
+          maskedTexts.add(unwrap(toLatin1(text))).add(unwrap(toLatin1(escapeJson(text))));
       }
 
       const encodable = [value.trim(), ...(findJsonParts(value) ?? []), ...findUrlPasswords(value)];

@@ -251,6 +251,11 @@ t.test(
       [76, '\n'],
       [64, '\n'],
       [76, '\r\n'],
+      [76, '\n      '],
+      [60, '\r\n\t'],
+      [76, '\\n'],
+      [64, '\\r\\n'],
+      [76, '\\\\r\\\\n    '],
     ] as const)
       for (let before = 0; before < 120; before++)
         for (const chunkSize of [1, 7, 1000]) {
@@ -269,9 +274,9 @@ t.test(
 
           const [head = '', tail = ''] = parts;
           const keepsRest = wrap(encoded).startsWith(head) && wrap(encoded).endsWith(tail);
-          const isExact = parts.join('***').replace(/\s/g, '') === mask.text(encoded);
+          const isExact = parts.join('***').replaceAll(lineEnd, '') === mask.text(encoded);
           if (parts.length !== 2 || !keepsRest || !isExact)
-            failures.push([width, before, chunkSize]);
+            failures.push([width, lineEnd, before, chunkSize]);
         }
     t.same(failures, []);
   },
@@ -292,6 +297,7 @@ t.test('a key with long lines is masked as a whole, and line by line', async (t)
   const lines = ['A'.repeat(64), 'B'.repeat(64), 'CCCC=='];
   const key = `-----BEGIN KEY-----\n${lines.join('\n')}\n-----END KEY-----`;
   t.equal(maskOf(key).text(`${key}\n`), '***\n');
+  t.equal(maskOf(key).text(JSON.stringify(key)), '"***"');
   t.equal(maskOf(key).text(`${lines[0]}\nnext`), '***\nnext');
   t.equal(
     maskOf(LONG)

@@ -16,6 +16,7 @@ import type { Logger } from '../shared/logger.js';
 import { tryReadDirectory } from '../shared/try-read.js';
 import { readNodeId } from '../worker/identity.js';
 import { getAgentFolder } from './files.js';
+import { isMountPoint } from './mounts.js';
 
 const beside = (dataDir: string): string => `${dataDir}-${VOLUMES}`;
 
@@ -104,20 +105,6 @@ function getPreferredDir(realDataDir: string): string {
 
   const canUseSibling = fs.existsSync(sibling) || isWritable(dirname(realDataDir));
   return canUseSibling ? sibling : inside;
-}
-
-export function isMountPoint(path: string): boolean {
-  if (fs.statSync(path).dev !== fs.statSync(dirname(path)).dev) return true;
-
-  // A bind mount may have the device of its parent. See proc_pid_mountinfo(5) for the format.
-  const table = '/proc/self/mountinfo';
-  // The fifth field is the mount point, with white space and backslashes in octal, such as \040.
-  const escaped = path.replace(
-    /[ \t\n\\]/g,
-    (character) => `\\${character.charCodeAt(0).toString(8).padStart(3, '0')}`,
-  );
-  const mounts = fs.existsSync(table) ? fs.readFileSync(table, 'utf8').split('\n') : [];
-  return mounts.some((line) => line.split(' ')[4] === escaped);
 }
 
 function isWritable(path: string): boolean {

@@ -146,8 +146,7 @@ async function enterWithBlankDisk(
     throw openFailed(settings.directory, error);
   });
   ignoreInGit(settings.directory);
-  const mayCreateCluster = intent?.joinTarget == null && token === undefined;
-  if (mayCreateCluster) requireLocalDisk(settings.directory);
+  requireLocalDisk(settings.directory);
 
   if (intent?.newClusterId != null && settings.tls === true)
     await requireNoExistingCluster(settings, intent, options.expected);

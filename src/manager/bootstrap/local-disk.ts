@@ -1,6 +1,6 @@
 /*
  * A manager relies on a lock to keep a second process out of its data directory, and on `fsync` to
- * make a write durable. A network file system guarantees neither, so no cluster is created on one.
+ * make a write durable. A network file system guarantees neither, so no manager is set up on one.
  */
 import { statfsSync } from 'node:fs';
 import { isLinux } from '../../../system/platform.js';
@@ -21,6 +21,6 @@ export function requireLocalDisk(directory: string): void {
   const fileSystem = NETWORK_FILE_SYSTEMS.get(statfsSync(directory).type);
   if (fileSystem !== undefined)
     throw new ConfigError(
-      `${directory} is on ${fileSystem}, where locks and syncs are not reliable, so no cluster was created there. Put the data directory on a local disk or a block device. If the tasks may be lost, set QUORATE_VOLATILE=1`,
+      `${directory} is on ${fileSystem}, where locks and syncs are not reliable, so no manager was set up there. Put the data directory on a local disk or a block device. If the tasks may be lost, set QUORATE_VOLATILE=1`,
     );
 }

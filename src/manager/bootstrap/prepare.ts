@@ -36,7 +36,6 @@ export const createInitIntent = (random: Random): BootstrapIntent => ({
 export async function prepareDirectory(path: string, intent: BootstrapIntent): Promise<string> {
   if (intent.joinTarget !== null) await discardRefusedInit(resolve(path));
   const directory = await ensureEmptyDirectory(path);
-  if (intent.joinTarget === null) requireLocalDisk(directory);
   writeIntent(directory, intent);
   return directory;
 }
@@ -56,7 +55,7 @@ async function discardRefusedInit(directory: string): Promise<void> {
 
 /**
  * Creates the directory if needed, and returns its absolute path. Rejects with ConfigError or
- * StorageError if the directory is in use.
+ * StorageError if the directory is in use, or is on a network file system.
  */
 export async function ensureEmptyDirectory(path: string): Promise<string> {
   const directory = resolve(path);
@@ -74,6 +73,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
     throw openFailed(directory, error);
   });
   requireOwnerOfEmpty(directory);
+  requireLocalDisk(directory);
   ignoreInGit(directory);
   return directory;
 }
@@ -100,6 +100,8 @@ export async function retireDirectory(path: string): Promise<string | null> {
   });
   if (identity === null) return null;
 
+  // The new manager would be refused there, so the old manager's data must stay in place.
+  requireLocalDisk(directory);
   await requireUnlocked(directory);
   let retiredPath = join(directory, `${RETIRED}${identity.serverId}`);
   // Each restore of one backup gets the same server id.

@@ -8,19 +8,15 @@ any other token it trusts the CAs of the system. src/client/access/trust.ts has 
 from __future__ import annotations
 
 import hashlib
-import ipaddress
 import json
-import os
 import re
 import selectors
 import ssl
-import sys
 import time
 import weakref
 from collections import deque
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPSConnection
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -29,8 +25,6 @@ from ._sockets import Dialer
 
 _CLUSTER_NAME = "manager.quorate.internal"
 _MAX_CA_BYTES = 256 << 10
-# A row reads `SLOT: ADDRESS:PORT REMOTE STATE QUEUES TIMER RETRANSMITS USER ...`. See proc_net(5).
-_LISTENING_SOCKET = r"(?m)^ *\d+: \w+:(\w+) \S+ 0A \S+ \S+ \S+ +(\d+)"
 _MAX_IDLE_CONNECTIONS = 16
 # Firewalls silently drop idle connections. A call on such a connection would wait for its timeout.
 _MAX_IDLE_SECONDS = 30
@@ -115,7 +109,11 @@ class Connections:
     def _connect(self, url: str, seconds: float) -> HTTPConnection:
         if url.startswith("http:"):
             if self._needs_tls:
-                self._check_plain_http(url, seconds)
+                raise QuorateError(
+                    "the token is for a cluster with TLS, so it was not sent in plain text: write https://. "
+                    "If the managers run without TLS, remove the last _ of the token and what follows it",
+                    code="wrongScheme",
+                )
             return _open(self._dialer, url, seconds, None)
         if self._fingerprint is None:
             self._context = self._context or ssl.create_default_context()
@@ -129,64 +127,9 @@ class Connections:
             raise _untrusted("its certificate is not that of a manager")
         return connection
 
-    def _check_plain_http(self, url: str, seconds: float) -> None:
-        """Raises unless a token for TLS may be sent to this address without TLS.
-
-        The first token of a cluster always names a CA, because `quorate init` cannot know whether the
-        managers will use TLS. So a manager on this machine is first asked, without the token. Any
-        local user could give that answer on a free port, so the port must belong to this user or to root.
-        """
-        may_lack_tls = self.pins_ca and _is_loopback(url)
-        if may_lack_tls and _is_manager_without_tls(self._dialer, url, seconds) and _is_own_port(url):
-            return
-        raise QuorateError(
-            "the token is for a cluster with TLS, so it was not sent in plain text: write https://. If the "
-            "managers run with --insecure, or without TLS as another user, remove the last _ of the token "
-            "and what follows it",
-            code="wrongScheme",
-        )
-
-
-def _is_loopback(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    with suppress(ValueError):
-        return ipaddress.ip_address(host).is_loopback
-    return host == "localhost"
-
-
-def _is_own_port(url: str) -> bool:
-    """Whether only this user and root listen on the port. Only Linux tells, so other systems are trusted."""
-    if sys.platform != "linux":
-        return True
-
-    tables = ""
-    for name in ("tcp", "tcp6"):
-        # A kernel without IPv6 lacks the second table.
-        with suppress(OSError):
-            tables += Path("/proc/net", name).read_text("latin1")
-
-    port = urlsplit(url).port or 80
-    rows = re.findall(_LISTENING_SOCKET, tables)
-    owners = {int(user) for hex_port, user in rows if int(hex_port, 16) == port}
-    if not owners:
-        # The manager may just have stopped, so this error is not permanent.
-        raise ConnectionError("no process is known to have that port, so the token was not sent without TLS")
-    return owners <= {0, os.geteuid()}
-
-
-def _is_manager_without_tls(dialer: Dialer, url: str, seconds: float) -> bool:
-    status, body = _request_cas(dialer, url, seconds, None)
-    if status >= 429:
-        raise ConnectionError(f"it is not ready (status {status})")
-
-    # An untrusted server can send anything.
-    with suppress(Exception):
-        return status == 200 and isinstance(json.loads(body)["certificates"], list)
-    return False
-
 
 def _request_cas(
-    dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext | None
+    dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext
 ) -> tuple[int, bytes]:
     """Asks for the cluster's CAs without a token, and returns the status and the body of the response."""
     with closing(_open(dialer, url, seconds, context)) as connection:

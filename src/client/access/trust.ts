@@ -4,7 +4,7 @@ import { QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Redirect, TlsOptions, Trust } from '../transport/pool.js';
 import { fetchCa } from './fetch-ca.js';
-import { checkPlainHttp, wouldLackTls } from './plain-http.js';
+import { checkPlainHttp } from './plain-http.js';
 
 export type { TlsOptions, Trust };
 
@@ -42,10 +42,8 @@ export function createTrust(
   // By address, so that one manager that is down does not fail the calls to the others.
   const pending = new Map<string, Promise<string>>();
   return async (address) => {
-    if (wouldLackTls(address, token)) {
-      await checkPlainHttp(address, token, { ...(signal && { signal }), isBackground });
-      return {};
-    }
+    const refusal = checkPlainHttp(address, token);
+    if (refusal !== null) throw refusal;
     if (fingerprint === null) return {};
 
     if (caCertificate === null) {

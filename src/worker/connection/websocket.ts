@@ -5,7 +5,7 @@
  */
 
 import { WebSocket } from 'ws';
-import { checkPlainHttp, wouldLackTls } from '../../client/access/plain-http.js';
+import { checkPlainHttp } from '../../client/access/plain-http.js';
 import type { TlsOptions } from '../../client/access/trust.js';
 import { explainNetworkError, toPermanentProblem } from '../../client/transport/response.js';
 import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
@@ -73,10 +73,9 @@ export const openDialer: OpenDialer = (credentials, warn) => {
 /** Keeps a token for TLS from an `http://` address. The token of `holder` may change. */
 function guardToken(dial: Dial, holder: { readonly token?: string | null | undefined }): Dial {
   return (address, events, cluster) => {
-    const { token } = holder;
+    const refusal = checkPlainHttp(address, holder.token);
     const connect = (): Socket => dial(address, events, cluster);
-    if (!wouldLackTls(address, token)) return connect();
-    return openWith(checkPlainHttp(address, token), address, events, connect);
+    return refusal === null ? connect() : openWith(Promise.reject(refusal), address, events, connect);
   };
 }
 

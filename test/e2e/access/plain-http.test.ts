@@ -1,11 +1,10 @@
 /** A token for TLS must not reach an `http://` address, whichever program has the token. */
-import { execFile, spawn } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { checkPlainHttp } from '../../../src/client/access/plain-http.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { withSystemCa } from '../../../src/protocol/token.js';
 import { cli } from '../../support/e2e/cluster.js';
@@ -19,12 +18,12 @@ t.setTimeout(300_000);
 const FINGERPRINT = `_${'f'.repeat(32)}`;
 const TOKEN = `quorate_admin_01234567_abcdefgh_${'s'.repeat(40)}${FINGERPRINT}`;
 
-/** A server that is no manager. It records the authorization headers that it gets. */
+/** A server that answers like a manager without TLS. It records the authorization headers that it gets. */
 async function startListener(t: Test) {
   const credentials: string[] = [];
   const server = createServer(({ headers }, response) => {
     if (headers.authorization !== undefined) credentials.push(headers.authorization);
-    response.writeHead(404).end();
+    response.setHeader('content-type', 'application/json').end('{"certificates":[]}');
   }).listen(0, '127.0.0.1');
   await once(server, 'listening');
   t.teardown(() => server.close().closeAllConnections());
@@ -65,54 +64,18 @@ for (const token of [TOKEN, withSystemCa(TOKEN)])
     t.same(credentials, []);
   });
 
-t.test('another machine is not even asked', async (t) => {
-  // The aborted signal would fail any request with another error.
-  const signal = AbortSignal.abort();
-  await t.rejects(checkPlainHttp('http://manager.invalid:7101', TOKEN, { signal }), {
-    code: 'wrongScheme',
-    message: /--insecure/,
-  });
-});
-
-t.test('the token of init works for a local manager without TLS', async (t) => {
+t.test('the token of init works without TLS once its fingerprint is removed', async (t) => {
   const cluster = await InProcessCluster.create(t, 1, { tokens: true });
-  const token = (await cluster.init()).adminToken + FINGERPRINT;
+  const token = (await cluster.init()).adminToken;
   await cluster.start(1);
+  const address = cluster.addressOf(1);
+  const submit = (token: string) =>
+    cluster.closing(new QuorateClient({ managers: [address], token })).submit('noop', null);
 
-  const client = cluster.closing(new QuorateClient({ managers: [cluster.addressOf(1)], token }));
-  t.match(await client.submit('noop', null), { existing: false });
-  await t.rejects(checkPlainHttp(cluster.addressOf(1), withSystemCa(token)), {
-    code: 'wrongScheme',
-  });
+  await t.rejects(submit(token + FINGERPRINT), { code: 'wrongScheme', message: /remove the last _/ });
+  t.match(await submit(token), { existing: false });
   await t.test('from Python', NEEDS_PYTHON, async (t) => {
-    t.equal(await submitFromPython(cluster.addressOf(1), token), 'ok');
-    t.equal(await submitFromPython(cluster.addressOf(1), withSystemCa(token)), 'wrongScheme');
+    t.equal(await submitFromPython(address, token + FINGERPRINT), 'wrongScheme');
+    t.equal(await submitFromPython(address, token), 'ok');
   });
-});
-
-/** Answers like a manager without TLS, as the user `nobody`. Any other path returns the tokens so far. */
-const OTHER_USERS_SERVER = `
-  process.setuid(65534);
-  const credentials = [];
-  const server = require('node:http').createServer(({ url, headers }, response) => {
-    if (headers.authorization) credentials.push(headers.authorization);
-    response.setHeader('content-type', 'application/json');
-    response.end(JSON.stringify(url === '/v1/ca' ? { certificates: [] } : credentials));
-  }).listen(0, '127.0.0.1', () => console.log(server.address().port));`;
-const NEEDS_ROOT = {
-  skip: !(process.platform === 'linux' && process.getuid?.() === 0) && 'needs root on Linux',
-};
-
-t.test("another user's port does not get the token", NEEDS_ROOT, async (t) => {
-  const server = spawn(process.execPath, ['-e', OTHER_USERS_SERVER]);
-  t.teardown(() => server.kill());
-  const address = `http://127.0.0.1:${Number(await once(server.stdout, 'data'))}`;
-
-  const client = new QuorateClient({ managers: [address], token: TOKEN });
-  t.teardown(() => client.close());
-  await t.rejects(client.submit('noop', null), { code: 'wrongScheme', message: /another user/ });
-  await t.test('from Python', NEEDS_PYTHON, async (t) => {
-    t.equal(await submitFromPython(address, TOKEN), 'wrongScheme');
-  });
-  t.same(await (await fetch(address)).json(), []);
 });

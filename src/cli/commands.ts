@@ -343,7 +343,7 @@ const HELP_FOOTER = `Exit codes:
   3   no manager could be reached, or the cluster has no leader
   4   there is no such task or node
   5   conflict: the id is taken, or the task is already finished
-  74  done, but stdout could not be written
+  74  done, but stdout could not be written, or is incomplete
   78  this manager has no place in its cluster any more, or its release is too old
   run exits with the code of its task: 128+n for a signal, 124 for a timeout,
   130 if cancelled, 69 if the cluster could not be reached any more.

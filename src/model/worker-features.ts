@@ -53,6 +53,15 @@ export function needsNewerWorker(task: Pick<Task, 'status'>, { capabilities }: N
   return release !== undefined && isOlderRelease(release, needed);
 }
 
+/** Whether the results of a worker with these features have a true `stdoutMasked`. */
+export function reportsMaskedStdout(clusterVersion: number, features?: readonly string[]): boolean {
+  const since = VERSIONS.results.stdoutMasked as number;
+  const release = findWorkerRelease(features);
+  const isWorkerOlder =
+    release !== undefined && isOlderRelease(release, findRelease(since, VERSIONS) as string);
+  return clusterVersion >= since && !isWorkerOlder;
+}
+
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */
 export type RunKind =
   | WorkflowRun

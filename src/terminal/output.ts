@@ -15,11 +15,14 @@ const coloured = (stream: Stream): boolean =>
   isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
 
 /** Whether stdout goes to /dev/null. */
-export function isStdoutDiscarded(): boolean {
+function isStdoutDiscarded(): boolean {
   const stdout = fstatSync(process.stdout.fd);
   const nullDevice = statSync('/dev/null', { throwIfNoEntry: false });
   return stdout.isCharacterDevice() && stdout.rdev === nullDevice?.rdev;
 }
+
+/** A file or another program may depend on every byte, and nobody is there to read a notice. */
+export const isStdoutCaptured = (): boolean => !process.stdout.isTTY && !isStdoutDiscarded();
 
 /** Uses colour only on a terminal, and respects NO_COLOR. */
 export function colorize(stream: Stream, style: Style, text: string): string {

@@ -5,11 +5,12 @@ import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOptions } from '../../client/tasks/logs.js';
 import { pluralize } from '../../model/text/counts.js';
 import { shell } from '../../model/text/shell.js';
-import { UsageError } from '../../terminal/exit.js';
-import { colorize, printJson, printStderr } from '../../terminal/output.js';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import { colorize, isStdoutCaptured, printJson, printStderr } from '../../terminal/output.js';
 import { parseSince } from '../lib/cluster-clock.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { parseId, parseInteger } from '../lib/flags/parse.js';
+import { LogGaps } from '../lib/tasks/log-gaps.js';
 import { formatLineTime } from '../lib/tasks/log-lines.js';
 import { printStream } from '../lib/tasks/print-stream.js';
 import {
@@ -70,7 +71,7 @@ export const command = (): Command =>
     .option('--stream', 'print the chunks that the task has emitted, instead of its output')
     .addHelpText(
       'after',
-      '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
+      '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d\nIf a part of the output is missing, and stdout is a file or a pipe, the exit code is 74.',
     )
     .action(async (taskId: string, flags: Flags) => {
       const task = parseId(taskId, 'task');
@@ -85,7 +86,11 @@ export const command = (): Command =>
       // An invalid time is reported even if no manager responds.
       parseTimeFlags(flags);
 
-      await withClient(flags, (client) => showLog(client, task, lines, flags));
+      const gaps = new LogGaps(flags);
+      await withClient(flags, (client) => showLog(client, task, lines, flags, gaps));
+      // JSON has its gaps in the fields `skipped` and `missing`.
+      if (gaps.hasGap && flags.json !== true && isStdoutCaptured())
+        throw new ExitError(EXIT.outputFailed);
     });
 
 const printNotice = (text: string): void => printStderr(colorize(process.stderr, 'dim', text));
@@ -96,6 +101,7 @@ async function showLog(
   taskId: string,
   lines: number | null,
   flags: Flags,
+  gaps: LogGaps,
 ): Promise<void> {
   const { attempts, finishedAt, state, kind } = await client.getTask(taskId);
   const times = parseTimeFlags(flags);
@@ -106,7 +112,7 @@ async function showLog(
     return client.logs(id, { follow, ...times, ...start });
   };
   if (kind === 'workflow')
-    return printWorkflow(client, taskId, flags, times, (id) => read(id, { follow: false }));
+    return printWorkflow(client, taskId, flags, times, gaps, (id) => read(id, { follow: false }));
 
   if (attempts.length === 0 && finishedAt === null)
     printNotice(`${taskId} has not started; '${shell`quorate explain ${taskId}`}' shows why`);
@@ -117,7 +123,7 @@ async function showLog(
     return;
   }
 
-  const hasOutput = await printLog(taskId, chunks);
+  const hasOutput = await printLog(taskId, gaps.watch(taskId, chunks));
   if (hasOutput) return;
 
   const streamAdvice = (await hasStream(client, taskId))
@@ -166,6 +172,7 @@ async function printWorkflow(
   id: string,
   { follow = false, json = false }: Flags,
   times: TimeOptions,
+  gaps: LogGaps,
   readEarlier: (id: string) => AsyncIterable<LogChunk>,
 ): Promise<void> {
   const createPrinter = (name: string, task: string): LogPrinter =>
@@ -176,7 +183,7 @@ async function printWorkflow(
           flush: () => {},
         }
       : createLinePrinter(name, (text, stream) => process[stream].write(`${text}\n`));
-  const logs = { follow, createPrinter, readEarlier, times };
+  const logs = { follow, createPrinter, readEarlier, times, gaps };
   if (follow) {
     await followWorkflow(client, id, { isQuiet: true, logs });
     return;
@@ -186,7 +193,10 @@ async function printWorkflow(
   await new WorkflowLogs(client, id, logs).print(({ state }) => {
     if (state === null) purged++;
   });
-  if (purged > 0) printStderr(`${id}: the output of ${pluralize(purged, 'purged task')} is gone`);
+  if (purged === 0) return;
+
+  printStderr(`${id}: the output of ${pluralize(purged, 'purged task')} is gone`);
+  gaps.noteLoss();
 }
 
 export const MAX_LINES = 1_000_000;

@@ -19,7 +19,7 @@ import {
   colorize,
   continueOnOutputError,
   formatDuration,
-  isStdoutDiscarded,
+  isStdoutCaptured,
   printJson,
   printStderr,
 } from '../../terminal/output.js';
@@ -107,9 +107,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
   if (exitCode !== EXIT.ok) throw new ExitError(exitCode);
 }
 
-/** A file or another program may depend on every byte, and nobody is there to read a notice. */
-const isStdoutData = ({ asLog }: Flags): boolean =>
-  asLog !== true && !process.stdout.isTTY && !isStdoutDiscarded();
+const isStdoutData = ({ asLog }: Flags): boolean => asLog !== true && isStdoutCaptured();
 
 /** Builds a task from the command line, or reads a workflow from --file. */
 async function readRequest(argv: string[], flags: Flags) {
@@ -165,7 +163,7 @@ class ForegroundRun {
       const task = await this.#followTask(client, request, signal);
       this.#printOutcome(task);
       const exitCode = toTaskExitCode(task);
-      return exitCode === EXIT.ok ? this.#checkStdout(request, task) : exitCode;
+      return exitCode === EXIT.ok ? await this.#checkStdout(client, request, task) : exitCode;
     } catch (error) {
       if (!signal.aborted) throw error;
       const id = this.#id;
@@ -245,11 +243,11 @@ class ForegroundRun {
   }
 
   /** Returns the exit code for a task that has succeeded. */
-  #checkStdout({ run }: TaskSubmission, task: TaskView): number {
+  async #checkStdout(client: Client, { run }: TaskSubmission, task: TaskView): Promise<number> {
     const hasLogOnStdout = this.#mode !== 'json' && run.type !== 'handler';
     if (!hasLogOnStdout || !this.#isStdoutData) return EXIT.ok;
 
-    const difference = this.#printed.findDifference(task);
+    const difference = this.#printed.findDifference(task) ?? (await this.#printed.findUnreportedMask(client, task));
     if (difference === null) return EXIT.ok;
     printStderr(
       formatErrorMessage(

@@ -75,6 +75,9 @@ t.test('the exit code says whether stdout is whole', async (t) => {
     const long = ['seq 100000', '--id', 'long', '--log-retention', '1h'] as const;
     const { code, stdout } = await run(...long);
     t.same([code, stdout.length], [0, 588_895]);
+    await run('seq 100000', '--id', 'array', '--log-retention', '1h', '--array', '1');
+    const readLogs = (...args: string[]) => cluster.cli('logs', ...args).then(({ code }) => code);
+    t.same([await readLogs('long'), await readLogs('array')], [0, 0]);
 
     // Without its worker, only the end of the output is left.
     await cluster.local.kill(cluster.local.workers.get('w1') as never);
@@ -83,6 +86,8 @@ t.test('the exit code says whether stdout is whole', async (t) => {
       async () => (await cluster.client.nodes.get('w1')).state === 'lost',
     );
     t.match(await run(...long), { code: 74, stderr: /has a gap/ });
+    t.same([await readLogs('long'), await readLogs('long', '-f'), await readLogs('array')], [74, 74, 74]);
+    t.same([await readLogs('long', '-n', '20'), await readLogs('long', '--json')], [0, 0]);
     await cluster.local.startWorker('w2').ready;
   });
 
@@ -116,4 +121,9 @@ t.test('during an upgrade, a result does not say that a secret was masked', asyn
     'postgres',
   );
   t.match(JSON.parse(stdout).result, { output: '***\n', stdoutMasked: false });
+
+  const run = async (...args: string[]) => (await cluster.cli('run', ...args)).code;
+  t.equal(await run('--secret', 'USER_NAME', '--', 'echo', 'postgres'), 74, 'the stars say it');
+  t.equal(await run('--secret', 'USER_NAME', '--', 'echo', 'rows'), 0);
+  t.equal(await run('--', 'echo', '***'), 0, 'a task without secrets');
 });

@@ -3,8 +3,10 @@
  * program wrote. Secrets are masked in it, a slow reader misses a part, and a retry begins the
  * output again. This file finds out whether any of that has happened.
  */
+import type { Client } from '../../../client/client.js';
 import type { LogChunk } from '../../../client/tasks/logs.js';
 import { decodeOutput } from '../../../client/tasks/output.js';
+import { reportsMaskedStdout } from '../../../model/worker-features.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 
 interface PrintedAttempt {
@@ -13,10 +15,16 @@ interface PrintedAttempt {
   hasStdout: boolean;
 }
 
+const MASK = '***';
+const MASKED = `a secret in it may have been replaced by ${MASK}`;
+
 const toKey = (taskId: string, epoch: number | undefined): string => `${taskId} ${epoch}`;
 
 export class PrintedOutput {
   readonly #attempts = new Map<string, PrintedAttempt>();
+  #hasStars = false;
+  /** The last characters of stdout, because a chunk can end within the stars. */
+  #end = '';
 
   /** Passes the chunks of a task's log on, and counts them. */
   async *count(taskId: string, chunks: AsyncIterable<LogChunk>): AsyncIterable<LogChunk> {
@@ -26,8 +34,15 @@ export class PrintedOutput {
       attempt.bytes += chunk.bytes.length;
       attempt.hasStdout ||= chunk.stream === 'stdout' && chunk.bytes.length > 0;
       this.#attempts.set(key, attempt);
+      if (chunk.stream === 'stdout') this.#lookForStars(chunk.bytes);
       yield chunk;
     }
+  }
+
+  #lookForStars(bytes: Buffer): void {
+    const text = this.#end + bytes.toString('latin1');
+    this.#hasStars ||= text.includes(MASK);
+    this.#end = text.slice(-MASK.length);
   }
 
   /** Says how the printed stdout differs from that of the task's last attempt, or returns null. */
@@ -44,6 +59,16 @@ export class PrintedOutput {
     const printedBytes = this.#attempts.get(lastKey)?.bytes ?? 0;
     if (printedBytes < writtenBytes || result.outputHasGap) return 'the log has a gap';
 
-    return result.stdoutMasked ? 'a secret in it may have been replaced by ***' : null;
+    return result.stdoutMasked ? MASKED : null;
+  }
+
+  /** Until a cluster and its worker are upgraded, only the stars show that a secret was masked. */
+  async findUnreportedMask(client: Client, { secrets, attempts }: TaskView): Promise<string | null> {
+    if (!this.#hasStars || secrets.length === 0) return null;
+
+    const { clusterVersion } = await client.cluster.get();
+    // The node may have left, and a limited token sees no nodes.
+    const node = await client.nodes.get(attempts.at(-1)?.nodeId ?? '').catch(() => null);
+    return reportsMaskedStdout(clusterVersion.number, node?.capabilities?.features) ? null : MASKED;
   }
 }

@@ -12,6 +12,7 @@ import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
 import { formatError } from '../../../terminal/exit.js';
 import { formatCount } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
+import type { LogGaps } from '../tasks/log-gaps.js';
 import { formatLineTime, LogLines } from '../tasks/log-lines.js';
 
 type LogSource = Pick<Client, 'logs'> & {
@@ -40,6 +41,8 @@ export interface WorkflowLogOptions {
   readonly readEarlier?: (id: string) => AsyncIterable<LogChunk>;
   /** The flags --since and --timestamps. */
   readonly times?: Pick<LogOptions, 'since' | 'timestamps'>;
+  /** Is told what is missing from the logs. */
+  readonly gaps?: LogGaps;
   readonly signal?: AbortSignal;
 }
 
@@ -168,6 +171,7 @@ export class WorkflowLogs {
     try {
       for await (const chunk of this.#openLog(task, position)) {
         chunks.push(chunk);
+        this.#options.gaps?.note(task.id, chunk);
         position.next = chunk.next;
         bytes += chunk.bytes.length;
         if (bytes >= MAX_READ_BYTES) return { chunks, hasMore: true, error: null };
@@ -193,6 +197,7 @@ export class WorkflowLogs {
       this.#options.signal?.throwIfAborted();
       for (const chunk of batch.chunks) printer.push(chunk);
       if (batch.error !== null) printer.notice(batch.error);
+      if (batch.error !== null && readsToEnd) this.#options.gaps?.noteLoss();
       if (!batch.hasMore || !readsToEnd) break;
     }
 

@@ -1,4 +1,6 @@
+import { LogGaps } from '../../../../src/cli/lib/tasks/log-gaps.js';
 import { PrintedOutput } from '../../../../src/cli/lib/tasks/printed-output.js';
+import type { LogChunk } from '../../../../src/client/tasks/logs.js';
 import { NO_RESULT } from '../../../../src/model/task.js';
 import type { TaskView } from '../../../../src/protocol/schemas/tasks.js';
 import { AttemptOutput } from '../../../../src/worker/executors/output.js';
@@ -36,4 +38,39 @@ t.test('output from before a restart of the worker may have a masked secret', as
   };
   t.equal(await resume({ USER_NAME: 'postgres' }), true);
   t.equal(await resume({}), false);
+});
+
+const toChunk = (text: string, fields: Partial<LogChunk> = {}) =>
+  ({ stream: 'stdout', bytes: Buffer.from(text), epoch: 1, skipped: 0, missing: null, ...fields }) as LogChunk;
+
+t.test('stars count as a masked secret if the worker is too old to report one', async (t) => {
+  const printed = new PrintedOutput();
+  async function* chunks() {
+    yield* [toChunk('OWNER TO *'), toChunk('*'), toChunk('*')];
+  }
+  for await (const _ of printed.count('t', chunks()));
+
+  const task = { secrets: ['USER_NAME'], attempts: [{ nodeId: 'w' }] } as unknown as TaskView;
+  const findWith = (getNode: () => Promise<unknown>) => {
+    const cluster = { get: async () => ({ clusterVersion: { number: 11 } }) };
+    return printed.findUnreportedMask({ cluster, nodes: { get: getNode } } as never, task);
+  };
+  const ofRelease = (release: string) => async () => ({ capabilities: { features: [`release-${release}`] } });
+  t.match(await findWith(ofRelease('0.13.0')), /secret/);
+  t.equal(await findWith(ofRelease('0.14.0')), null);
+  t.equal(await findWith(() => Promise.reject(new Error('permissionDenied'))), null);
+});
+
+t.test('a node that was silent for a while leaves no gap in a followed log', async (t) => {
+  const hasGap = (follow: boolean, ...chunks: LogChunk[]) => {
+    const gaps = new LogGaps({ follow });
+    for (const chunk of chunks) gaps.note('t', chunk);
+    return gaps.hasGap;
+  };
+  const notice = toChunk('', { missing: 'node w does not respond' });
+
+  t.equal(hasGap(true, toChunk('one'), notice, toChunk('two')), false);
+  t.equal(hasGap(true, toChunk('one'), notice, toChunk('two', { skipped: 5 })), true);
+  t.equal(hasGap(true, toChunk('one'), notice, toChunk('again', { epoch: 2 })), true);
+  t.equal(hasGap(false, notice, toChunk('the end')), true);
 });

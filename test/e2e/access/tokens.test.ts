@@ -1,5 +1,5 @@
 /** Founds, joins and uses a cluster that requires tokens, from the command line. */
-import { statSync, writeFileSync } from 'node:fs';
+import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { cli, startCli, temporary } from '../../support/e2e/cluster.js';
@@ -187,6 +187,7 @@ t.test('quorate login remembers a cluster, and never sends its token to another'
   const port = await freePort(new Set(), null);
   const [data, admin] = [join(folder, 'm1'), join(folder, 'admin')];
   t.match(await cli(t, ['init', '--data-dir', data, '--out', admin]), { code: 0 });
+  writeFileSync(admin, readFileSync(admin, 'utf8').replace(/_[^_]+$/, ''));
   const manager = startCli(t, [
     'manager',
     '--data-dir',

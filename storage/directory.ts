@@ -25,6 +25,7 @@
  *   db.lock    exists while db/ is being moved (prepareLockDirectory)
  */
 
+import { readdirSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { syncPath } from '../system/sync.js';
@@ -75,6 +76,12 @@ const IGNORED: readonly string[] = [
 ];
 export const isIgnored = (name: string): boolean =>
   IGNORED.includes(name) || name.startsWith(RETIRED);
+
+/** The paths of the folders `retired.*` in a data directory. */
+export const listRetired = (directory: string): string[] =>
+  readdirSync(directory)
+    .filter((name) => name.startsWith(RETIRED))
+    .map((name) => join(directory, name));
 
 export interface DataDirectory {
   readonly path: string;

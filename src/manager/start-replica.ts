@@ -1,4 +1,5 @@
 /** The first stage of a manager's start: the data directory, the peer port and the replica. */
+import { listRetired } from '../../storage/directory.js';
 import { v4 } from 'uuid';
 import type { Configuration } from '../../raft/entry.js';
 import type { ServerId } from '../../raft/ids.js';
@@ -99,7 +100,7 @@ export async function startReplica(
   const hasSpace = (): boolean =>
     disk.space === null || !isAtLeast(getDiskLevel(disk.space), 'short');
   void runEraser(
-    { replica, storage: storage.eraser, clock, logger, hasSpace, onDamage: lifecycle.fail },
+    { replica, storage: storage.eraser, listRetired: () => listRetired(config.directory), clock, logger, hasSpace, onDamage: lifecycle.fail },
     erasing.signal,
   );
 

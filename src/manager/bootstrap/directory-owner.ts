@@ -1,6 +1,5 @@
-import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { POSITION, RETIRED } from '../../../storage/directory.js';
+import { listRetired, POSITION } from '../../../storage/directory.js';
 import { tryReadOwner } from '../../shared/try-read.js';
 import { ConfigError } from '../shared/config.js';
 
@@ -22,10 +21,7 @@ export function requireOwner(directory: string): void {
  */
 export function requireOwnerOfEmpty(directory: string): void {
   if (process.geteuid?.() !== ROOT_UID) return;
-  // The data of an earlier manager is kept in a subfolder whose name begins with RETIRED.
-  const hasRunAsRoot = readdirSync(directory).some(
-    (name) => name.startsWith(RETIRED) && tryReadOwner(join(directory, name)) === ROOT_UID,
-  );
+  const hasRunAsRoot = listRetired(directory).some((path) => tryReadOwner(path) === ROOT_UID);
   if (!hasRunAsRoot) requireOwnedByRoot(directory, tryReadOwner(directory));
 }
 

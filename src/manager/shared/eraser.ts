@@ -38,6 +38,8 @@ export interface EraserOptions {
     requestCompaction(position: SnapshotMeta): boolean;
   };
   readonly storage: Erasable;
+  /** The paths of the folders with the data from before a rejoin, restore or recovery. */
+  listRetired(): string[];
   readonly clock: Clock;
   readonly logger: Logger;
   /** A disk that fills up during a compaction would end the process. */
@@ -56,7 +58,7 @@ export async function runEraser(options: EraserOptions, signal: AbortSignal): Pr
 
     try {
       last = await erase(options, signal);
-      logger.log('info', 'deleted tasks have been erased from the files of this manager');
+      logErasure(options);
     } catch (cause) {
       const error = cause as Error;
       if (signal.aborted || replica.isStopping) return;
@@ -67,6 +69,18 @@ export async function runEraser(options: EraserOptions, signal: AbortSignal): Pr
       await pause(clock, RETRY_MS, signal);
     }
   }
+}
+
+/** A retired folder can have the only copy of work that a restore has lost, so it is never deleted. */
+function logErasure({ listRetired, logger }: EraserOptions): void {
+  logger.log('info', 'deleted tasks have been erased from the database of this manager');
+
+  const retired = listRetired();
+  if (retired.length > 0)
+    logger.log(
+      'warn',
+      `the data from before a rejoin, restore or recovery is not erased, and can include deleted tasks. If you no longer need that data, delete ${retired.join(', ')}`,
+    );
 }
 
 function isDue({ replica, clock }: EraserOptions, last: Erasure | null): boolean {

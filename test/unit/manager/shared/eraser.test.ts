@@ -14,7 +14,8 @@ import { ManualClock } from '../../../support/manual-clock.js';
 
 const HOUR_MS = 3_600_000;
 
-function start(t: Test) {
+function start(t: Test, retired: string[] = []) {
+  const logged: string[] = [];
   const clock = new ManualClock();
   const state = createState();
   const world = { erased: [] as number[], hasSpace: true, isDamaged: false, failure: '' };
@@ -37,7 +38,8 @@ function start(t: Test) {
       replica,
       storage: { readLast: async () => null, erase },
       clock,
-      logger: silentLogger,
+      logger: { ...silentLogger, log: (level, text) => void logged.push(`${level}: ${text}`) },
+      listRetired: () => retired,
       hasSpace: () => world.hasSpace,
       onDamage: ({ message }) => Object.assign(world, { failure: message }),
     },
@@ -49,7 +51,7 @@ function start(t: Test) {
   const passHours = async (hours: number) => {
     for (let minute = 0; minute < hours * 60; minute++) await clock.advance(60_000);
   };
-  return { world, deleteAt, passHours };
+  return { world, logged, deleteAt, passHours };
 }
 
 t.test('steady deletions are erased within a day, but not one by one', async (t) => {
@@ -64,6 +66,17 @@ t.test('steady deletions are erased within a day, but not one by one', async (t)
   t.same(world.erased, [1, 19]);
   await passHours(48);
   t.same(world.erased, [1, 19, 24]);
+});
+
+t.test('an erasure names the retired folders that it has left alone', async (t) => {
+  const warningsWith = async (retired: string[]) => {
+    const { logged, deleteAt, passHours } = start(t, retired);
+    deleteAt(1);
+    await passHours(1);
+    return logged.filter((line) => line.startsWith('warn'));
+  };
+  t.same(await warningsWith([]), []);
+  t.match(await warningsWith(['/data/retired.2']), [/not erased.*retired.2$/]);
 });
 
 t.test('an erasure waits for space on the disk, and damage stops the manager', async (t) => {

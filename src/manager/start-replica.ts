@@ -1,10 +1,11 @@
 /** The first stage of a manager's start: the data directory, the peer port and the replica. */
-import { listRetired } from '../../storage/directory.js';
+
 import { v4 } from 'uuid';
 import type { Configuration } from '../../raft/entry.js';
 import type { ServerId } from '../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
+import { listRetired } from '../../storage/directory.js';
 import { type LevelStorage, openLevelStorage } from '../../storage/level-storage.js';
 import { PeerStore, recordBoot } from '../../storage/peer-book.js';
 import { PAYLOAD_RANGE } from '../cluster/codec/records.js';
@@ -100,7 +101,15 @@ export async function startReplica(
   const hasSpace = (): boolean =>
     disk.space === null || !isAtLeast(getDiskLevel(disk.space), 'short');
   void runEraser(
-    { replica, storage: storage.eraser, listRetired: () => listRetired(config.directory), clock, logger, hasSpace, onDamage: lifecycle.fail },
+    {
+      replica,
+      storage: storage.eraser,
+      listRetired: () => listRetired(config.directory),
+      clock,
+      logger,
+      hasSpace,
+      onDamage: lifecycle.fail,
+    },
     erasing.signal,
   );
 

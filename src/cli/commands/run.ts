@@ -247,7 +247,8 @@ class ForegroundRun {
     const hasLogOnStdout = this.#mode !== 'json' && run.type !== 'handler';
     if (!hasLogOnStdout || !this.#isStdoutData) return EXIT.ok;
 
-    const difference = this.#printed.findDifference(task) ?? (await this.#printed.findUnreportedMask(client, task));
+    const difference =
+      this.#printed.findDifference(task) ?? (await this.#printed.findUnreportedMask(client, task));
     if (difference === null) return EXIT.ok;
     printStderr(
       formatErrorMessage(

@@ -16,7 +16,10 @@ import {
 import type { Warn } from './token-rotation.js';
 
 /** Creates what opens the sockets of one worker. */
-export type OpenDialer = (credentials: WorkerCredentials, warn: Warn) => {
+export type OpenDialer = (
+  credentials: WorkerCredentials,
+  warn: Warn,
+) => {
   readonly dial: Dial;
   readonly usesSystemCas?: boolean;
   setToken(token: string): void;

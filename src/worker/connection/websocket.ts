@@ -75,7 +75,9 @@ function guardToken(dial: Dial, holder: { readonly token?: string | null | undef
   return (address, events, cluster) => {
     const refusal = checkPlainHttp(address, holder.token);
     const connect = (): Socket => dial(address, events, cluster);
-    return refusal === null ? connect() : openWith(Promise.reject(refusal), address, events, connect);
+    return refusal === null
+      ? connect()
+      : openWith(Promise.reject(refusal), address, events, connect);
   };
 }
 

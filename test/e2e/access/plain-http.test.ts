@@ -72,7 +72,10 @@ t.test('the token of init works without TLS once its fingerprint is removed', as
   const submit = (token: string) =>
     cluster.closing(new QuorateClient({ managers: [address], token })).submit('noop', null);
 
-  await t.rejects(submit(token + FINGERPRINT), { code: 'wrongScheme', message: /remove the last _/ });
+  await t.rejects(submit(token + FINGERPRINT), {
+    code: 'wrongScheme',
+    message: /remove the last _/,
+  });
   t.match(await submit(token), { existing: false });
   await t.test('from Python', NEEDS_PYTHON, async (t) => {
     t.equal(await submitFromPython(address, token + FINGERPRINT), 'wrongScheme');

@@ -75,7 +75,7 @@ t.test('the exit code says whether stdout is whole', async (t) => {
     const long = ['seq 100000', '--id', 'long', '--log-retention', '1h'] as const;
     const { code, stdout } = await run(...long);
     t.same([code, stdout.length], [0, 588_895]);
-    await run('seq 100000', '--id', 'array', '--log-retention', '1h', '--array', '1');
+    await run('seq 100000', '--id', 'array', '--log-retention', '1h', '--array', '1-1');
     const readLogs = (...args: string[]) => cluster.cli('logs', ...args).then(({ code }) => code);
     t.same([await readLogs('long'), await readLogs('array')], [0, 0]);
 
@@ -86,7 +86,10 @@ t.test('the exit code says whether stdout is whole', async (t) => {
       async () => (await cluster.client.nodes.get('w1')).state === 'lost',
     );
     t.match(await run(...long), { code: 74, stderr: /has a gap/ });
-    t.same([await readLogs('long'), await readLogs('long', '-f'), await readLogs('array')], [74, 74, 74]);
+    t.same(
+      [await readLogs('long'), await readLogs('long', '-f'), await readLogs('array')],
+      [74, 74, 74],
+    );
     t.same([await readLogs('long', '-n', '20'), await readLogs('long', '--json')], [0, 0]);
     await cluster.local.startWorker('w2').ready;
   });

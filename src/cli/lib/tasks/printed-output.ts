@@ -63,7 +63,10 @@ export class PrintedOutput {
   }
 
   /** Until a cluster and its worker are upgraded, only the stars show that a secret was masked. */
-  async findUnreportedMask(client: Client, { secrets, attempts }: TaskView): Promise<string | null> {
+  async findUnreportedMask(
+    client: Client,
+    { secrets, attempts }: TaskView,
+  ): Promise<string | null> {
     if (!this.#hasStars || secrets.length === 0) return null;
 
     const { clusterVersion } = await client.cluster.get();

@@ -2,13 +2,13 @@
 import { createPublicKey, generateKeyPairSync, sign } from 'node:crypto';
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import { QuorateClient, Worker } from '../../../../src/index.js';
 import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.js';
 import { withSystemCa } from '../../../../src/protocol/token.js';
 import { defer } from '../../../../src/shared/deferred.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import { openDialer } from '../../../../src/worker/connection/websocket.js';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
 import { temporary } from '../../../support/e2e/cluster.js';
 import t, { type Test } from '../../../support/exact-tap.js';
 import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';

@@ -41,7 +41,14 @@ t.test('output from before a restart of the worker may have a masked secret', as
 });
 
 const toChunk = (text: string, fields: Partial<LogChunk> = {}) =>
-  ({ stream: 'stdout', bytes: Buffer.from(text), epoch: 1, skipped: 0, missing: null, ...fields }) as LogChunk;
+  ({
+    stream: 'stdout',
+    bytes: Buffer.from(text),
+    epoch: 1,
+    skipped: 0,
+    missing: null,
+    ...fields,
+  }) as LogChunk;
 
 t.test('stars count as a masked secret if the worker is too old to report one', async (t) => {
   const printed = new PrintedOutput();
@@ -55,7 +62,9 @@ t.test('stars count as a masked secret if the worker is too old to report one', 
     const cluster = { get: async () => ({ clusterVersion: { number: 11 } }) };
     return printed.findUnreportedMask({ cluster, nodes: { get: getNode } } as never, task);
   };
-  const ofRelease = (release: string) => async () => ({ capabilities: { features: [`release-${release}`] } });
+  const ofRelease = (release: string) => async () => ({
+    capabilities: { features: [`release-${release}`] },
+  });
   t.match(await findWith(ofRelease('0.13.0')), /secret/);
   t.equal(await findWith(ofRelease('0.14.0')), null);
   t.equal(await findWith(() => Promise.reject(new Error('permissionDenied'))), null);

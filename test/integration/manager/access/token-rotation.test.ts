@@ -7,7 +7,7 @@ import { QuorateClient, Worker } from '../../../../src/index.js';
 import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.js';
 import { withSystemCa } from '../../../../src/protocol/token.js';
 import { defer } from '../../../../src/shared/deferred.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
+import type { Logger } from '../../../../src/shared/logger.js';
 import { openDialer } from '../../../../src/worker/connection/websocket.js';
 import { temporary } from '../../../support/e2e/cluster.js';
 import t, { type Test } from '../../../support/exact-tap.js';
@@ -35,7 +35,7 @@ async function setUp(t: Test, { isProxied = false, isUpgrading = false }) {
   const dataDir = temporary(t);
   const warnings: string[] = [];
   const gate = defer<null>();
-  const logger = { ...silentLogger, log: (_: string, text: string) => void warnings.push(text) };
+  const logger: Logger = { log: (_, text) => void warnings.push(text), child: () => logger };
 
   return {
     admin,

@@ -1,14 +1,21 @@
 /** In production, an agent creates no cluster that the next deploy would lose. */
 import { spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync, statfsSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  statfsSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { readIntent } from '../../../src/manager/bootstrap/enter-cluster.js';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
-import { freePorts } from '../../support/processes.js';
-import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(600_000);
 
@@ -72,6 +79,16 @@ t.test('in a container', { skip: PrivateEngine.missing() ?? false }, async (t) =
   t.equal(start('/srv/data', '--env', 'QUORATE_VOLATILE=1'), 'started');
   t.equal(start('/srv/data', '--volume', 'jobs:/srv/data'), 'started');
   t.equal(start('/srv/data/jobs', '--volume', `${temporary(t)}:/srv`), 'started');
+
+  t.match(start('/srv/data/jobs', '--volume', '/srv/data'), /^invalidConfig .*anonymous volume/);
+  const mountFromHost = (path: string): string => {
+    const folder = join(temporary(t), path);
+    mkdirSync(folder, { recursive: true });
+    return start('/srv/data', '--volume', `${folder}:/srv/data`);
+  };
+  t.match(mountFromHost('pods/1/volumes/kubernetes.io~empty-dir/data'), /on an emptyDir/);
+  // The nodes of kind, and Docker in Docker, keep their lasting volumes in an anonymous volume.
+  t.equal(mountFromHost(`volumes/${'a'.repeat(64)}/_data/volumes/jobs/_data`), 'started');
 });
 
 /** Makes every directory of a process look as if it were on this type of file system. */
@@ -111,22 +128,26 @@ t.test('on NFS or SMB', ON_LINUX, async (t) => {
   });
 });
 
-t.test('a manager on NFS may join a cluster that exists', ON_LINUX, async (t) => {
-  const { client, local } = await TestCluster.start(t, {
-    managers: 1,
-    workers: [],
-    plainText: 'a manager joins without a token',
-  });
-  const options = { env: onFileSystem(t, NFS) };
-  const dataDir = ['--data-dir', join(temporary(t), 'data')];
-  t.match(await cli(t, ['join', `${local.addresses[0]}`, ...dataDir], options), { code: 0 });
+t.test('join and restore on NFS', ON_LINUX, async (t) => {
+  const refusal = { code: 2, stderr: /is on NFS/ };
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const [address = ''] = cluster.local.addresses;
+  const access = environmentFor([address]);
+  const env = { ...access, ...onFileSystem(t, NFS) };
+  const backup = join(temporary(t), 'backup');
+  t.match(await cluster.cli('backup', backup), { code: 0 });
 
-  const [port, peerPort] = await freePorts(2);
-  const listen = ['--listen', `127.0.0.1:${port}`, '--listen-peer', `127.0.0.1:${peerPort}`];
-  const manager = startCli(t, ['manager', ...dataDir, '--name', 'm2', ...listen], options);
-  await waitFor('m2 has joined or ended', async () => {
-    const managers = await client.managers.list();
-    return managers.length === 2 || manager.process.exitCode !== null;
-  });
-  t.equal(manager.process.exitCode, null, manager.stderr());
+  const empty = ['--data-dir', temporary(t)];
+  t.match(await cli(t, ['join', address, ...empty], { env }), refusal);
+  t.match(await cli(t, ['restore', backup, ...empty], { env }), refusal);
+  t.match(await cli(t, ['join', address, ...empty], { env: access }), { code: 0 });
+  t.match(await cli(t, ['manager', '--tls', ...empty], { env }), refusal);
+
+  const directory = temporary(t);
+  const used = ['--data-dir', directory];
+  t.match(await cli(t, ['restore', backup, ...used]), { code: 0 });
+  const files = readdirSync(directory);
+  t.match(await cli(t, ['join', address, '--rejoin', ...used], { env }), refusal);
+  t.match(await cli(t, ['restore', backup, '--replace', '--yes', ...used], { env }), refusal);
+  t.same(readdirSync(directory), files, 'the data is not moved aside');
 });

@@ -286,7 +286,7 @@ t.test('logs of tasks', async (t) => {
 
     await cluster.killWorker('w1');
     const { code, stdout, stderr } = await following.done;
-    t.same([code, stdout], [0, 'alive\n'], 'it ends with the task, which is lost');
+    t.same([code, stdout], [74, 'alive\n'], 'it ends with the task, which is lost');
     t.match(stderr, /cut: node w1 does not respond: the output of attempt 1 is not available now/);
   });
 

@@ -128,9 +128,7 @@ class Connections:
         return connection
 
 
-def _request_cas(
-    dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext
-) -> tuple[int, bytes]:
+def _request_cas(dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext) -> tuple[int, bytes]:
     """Asks for the cluster's CAs without a token, and returns the status and the body of the response."""
     with closing(_open(dialer, url, seconds, context)) as connection:
         connection.request("GET", f"{urlsplit(url).path}/v1/ca")

@@ -12,9 +12,24 @@ class Money {
   toJSON = () => '12.50';
 }
 
+/** Has the members by which decimal.js recognizes its instances. */
+class Decimal {
+  s = 1;
+  e = 0;
+  d = [7];
+  get toStringTag(): string {
+    return '[object Decimal]';
+  }
+  toJSON(): string {
+    return '7';
+  }
+}
+
 class Row {
   at = new Date(1);
   price = new Money();
+  tax = new Decimal();
+  words = Object.assign(/\w+/g, { lastIndex: 4 });
 }
 
 /** By the names of their steps. The sets of released builds have these, so none may change. */
@@ -28,6 +43,7 @@ const VALUES: Readonly<Record<string, unknown>> = {
   collections: new Map([[new Date(2), new Set([Buffer.of(1)])]]),
   numbers: [2n, 2n ** 64n + 1n, -0, Number.NaN],
   texts: [new URL('https://shop.example/a?b'), /a\/b/gi],
+  condition: { [Symbol.for('gt')]: 5 },
   dictionary: Object.assign(Object.create(null), { a: 1 }),
   [`a long name ${'x'.repeat(200)}`]: new Date(3),
 };
@@ -43,7 +59,7 @@ const createHandler = (produce: (value: unknown) => unknown) =>
     const row = (await step('row', () => produce(new Row()))) as Row;
 
     await waitForSignal('recall');
-    return [...values, row.at, row.price.toJSON()].map(describe);
+    return [...values, row.at, row.price.toJSON(), row.tax.d, row.words.lastIndex].map(describe);
   };
 
 export const remember = createHandler((value) => value);
@@ -65,7 +81,7 @@ export async function checkExactValues(t: Test, address: string, token: string):
     await worker.start();
     await client.signal(VALUES_TASK, 'recall', null);
     const { result } = await client.waitFor(VALUES_TASK, { timeout: '2m' });
-    const value = [...Object.values(VALUES), new Date(1), '12.50'].map(describe);
+    const value = [...Object.values(VALUES), new Date(1), '12.50', [7], 4].map(describe);
     t.match(result, { error: null, value });
   } finally {
     await worker.close();

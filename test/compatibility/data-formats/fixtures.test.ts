@@ -197,6 +197,8 @@ t.test('a new set has the records of cluster version 11', async (t) => {
     'x'.repeat(200),
     '"kept":{"ranges":',
     '"isRewind":true',
+    '"symbol":"gt"',
+    '"lastIndex":4',
     '"chunkMark":',
     'InvalidResultError',
     '"controlsQueues":true',
@@ -217,6 +219,8 @@ t.test('a new set has the records of cluster version 11', async (t) => {
     additions.filter((text) => !stored.includes(text)),
     [],
   );
+  t.match(stored, /"chunkMark":{[^}]*"isReplaced":true/);
+  t.match(readDump(ownSet, 'stopped').access, { nodeOwners: { owned: { token: { id: 'team' } } } });
   t.ok(readDump(ownSet, 'stopped').erased.includes('deleted-parent'));
 });
 

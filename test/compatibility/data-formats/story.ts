@@ -579,6 +579,14 @@ export async function playStory(
     },
   );
 
+  // That worker moves its node to another token.
+  const rotated = { tokenId: 'team', key: 'k2', renewsKey: null, previousKey: 'k' };
+  await propose({
+    type: 'issueCertificate',
+    id: 'worker/owned/2',
+    worker: { nodeId: nodeId('owned'), ...rotated },
+  });
+
   // An agent takes the name of its node from the living worker of another token.
   await propose(
     { type: 'putToken', token: { ...token('agent', 'worker'), manager: 'm1' } },

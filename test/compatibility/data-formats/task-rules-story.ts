@@ -14,6 +14,19 @@ export const taskRuleHandlers = defineHandlers({
     await setCheckpoint('marked', 2);
     throw Object.assign(new Error('cut off'), { stack: 'Error: cut off' });
   },
+  /** The second try of the step replaces the chunk that the first try has marked. */
+  async redictate(_: null, { step, setCheckpoint, waitForSignal }) {
+    const retry = { maxAttempts: 2, backoff: { delay: 1 } };
+    await step(
+      'text',
+      async ({ attempt, emit }) => {
+        emit(`try ${attempt}`);
+        if (attempt === 1) await setCheckpoint('marked', 1);
+        throw Object.assign(new Error('cut off'), { stack: 'Error: cut off' });
+      },
+      retry,
+    ).catch(() => waitForSignal('never'));
+  },
   async miscount(_: null, { step }) {
     await step('charge', () => 7, { undo: () => {} });
     return Number.NaN;
@@ -42,6 +55,9 @@ async function addHistories(client: QuorateClient): Promise<void> {
   const backoff = { delay: '1d', maxDelay: '1d' };
   await client.submit({ id: 'dictated', run: run('dictate'), backoff });
   await untilPending('dictated', 'backoff');
+
+  await client.submit({ id: 'redictated', run: run('redictate') });
+  await untilPending('redictated', 'suspended');
 
   await client.submit({ id: 'invalid-result', run: run('miscount') });
   await client.waitFor('invalid-result');

@@ -17,9 +17,7 @@
  *   it downloads a repository from a host such as GitHub.
  *
  * `allowPacking` hides the whole folder. The guard stops npm, Yarn 1 and pnpm 10. pnpm 12 skips a
- * `.npmignore` that it cannot read, and installs the package. The first import or command then
- * fails, and all that Node.js shows is the missing path. So package.json leads to the code through
- * folders whose name tells the user what to do (`ADVICE_FOLDER`).
+ * `.npmignore` that it cannot read.
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
@@ -50,7 +48,6 @@ const ENTRIES: Record<string, string> = {
   opentelemetry: 'src/opentelemetry/index.js',
   raft: 'raft/index.js',
 };
-const ADVICE_FOLDER = 'if-missing-uninstall-then-install-without-ignore-scripts';
 /** The entry points that only Quorate itself loads, by their file names. */
 const PROGRAMS = {
   command: 'src/cli/main.js',
@@ -275,19 +272,6 @@ function writeEntryWrappers(chunks: readonly OutputChunk[]): void {
   }
 }
 
-/** Writes the files that package.json names. Each only forwards to the real entry point. */
-function writeAdviceFolders(): void {
-  mkdirSync(`dist/lib/${ADVICE_FOLDER}`);
-  for (const name of Object.keys(ENTRIES)) {
-    write(`${ADVICE_FOLDER}/${name}.js`, `export * from '../${name}.js';\n`);
-    write(`${ADVICE_FOLDER}/${name}.cjs`, `module.exports = require('../${name}.cjs');\n`);
-  }
-
-  const command = "#!/usr/bin/env node\nrequire('../quorate.js');\n";
-  mkdirSync(`dist/bin/${ADVICE_FOLDER}`);
-  writeFileSync(`dist/bin/${ADVICE_FOLDER}/quorate.js`, command, { mode: 0o755 });
-}
-
 /**
  * The tests load the compiled files instead of the bundle, and need the Perl programs beside them.
  */
@@ -328,7 +312,6 @@ writeCommand();
 await writeThreads();
 writeThreadChunkList();
 writeEntryWrappers(libraryChunks);
-writeAdviceFolders();
 copyScripts();
 writePythonPackage();
 writeLicensesAndSbom();

@@ -8,7 +8,7 @@ import { packageRoot } from '../../support/package-root.js';
 
 const GUARD = 'src/build/pack-guard';
 const MARK_OF_BUILD = join(packageRoot(), GUARD, '.npmignore');
-const { name, version, files, scripts, bin, exports } = JSON.parse(
+const { name, version, files, scripts } = JSON.parse(
   readFileSync(join(packageRoot(), 'package.json'), 'utf8'),
 );
 
@@ -62,26 +62,4 @@ t.test('a build that fails stops npm pack, but not the installation of dependenc
   t.equal(npm('install').status, 0);
   t.equal(npm('ci', '--omit=dev').status, 0);
   t.match(npm('pack', '--dry-run'), { status: 2, stderr: /the build is broken/ });
-});
-
-t.test('if pnpm has installed the package without a build, each use says what to do', async (t) => {
-  const cwd = temporary(t);
-  const folder = join(cwd, 'node_modules', name);
-  mkdirSync(folder, { recursive: true });
-  cpSync(join(packageRoot(), 'package.json'), join(folder, 'package.json'));
-
-  const modules = Object.keys(exports)
-    .filter((path) => path !== './package.json')
-    .map((path) => `${name}${path.slice(1)}`);
-  const uses = modules.flatMap((id) => [
-    ['--eval', `import('${id}')`],
-    ['--eval', `require('${id}')`],
-  ]);
-
-  for (const args of [...uses, [join(folder, bin.quorate)]])
-    t.match(
-      spawnSync(process.execPath, args, { cwd, encoding: 'utf8' }),
-      { status: 1, stderr: /if-missing-uninstall-then-install-without-ignore-scripts/ },
-      args.join(' '),
-    );
 });

@@ -9,6 +9,7 @@ import { MAX_TOKENS } from '../../../../src/model/access/credentials.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import { withOptions } from '../../../../src/model/tasks/spec.js';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
 import { register } from '../../../support/cluster/replicas.js';
 import { job, putSchedule, putToken, Story, stale, times } from '../../../support/cluster/story.js';
 import t from '../../../support/exact-tap.js';
@@ -110,6 +111,25 @@ t.test(
     cluster.refuses(registerAs('b', null), { code: 'nodeOwned', reason: 'otherToken' });
   },
 );
+
+t.test('only the holder of the key moves a name to a new token', async () => {
+  const cluster = new Story();
+  const otherToken = { code: 'nodeOwned', reason: 'otherToken' } as const;
+  const rotate = (previousKey: string): Command => ({
+    type: 'issueCertificate',
+    id: 'worker/m/2',
+    worker: { nodeId: nodeId('m'), tokenId: 'b', key: 'k2', renewsKey: null, previousKey },
+  });
+  const join = [putToken('a'), putToken('b'), issueCertificate('a', 'k1'), registerAs('a', 'k1')];
+
+  cluster.accepts(...join).refuses(rotate('guess'), otherToken);
+  cluster.accepts(rotate('k1'));
+
+  const old = new Story();
+  for (const { state } of [old.leader, old.follower, old.restarted])
+    state.version = OLDEST_PEER_VERSION;
+  old.accepts(...join).refuses(rotate('k1'), otherToken);
+});
 
 t.test('a freed name is refused to a token that does not cover its node', async () => {
   const cluster = new Story();

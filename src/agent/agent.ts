@@ -7,11 +7,11 @@
 import { resolve as resolvePath } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
-import { prepareThreadHeap } from '../manager/shared/heap-size.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import { pause, systemClock, waitAtMost } from '../shared/clock.js';
 import { defer } from '../shared/deferred.js';
+import { prepareThreadHeap } from '../shared/heap-size.js';
 import type { Logger } from '../shared/logger.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
 import type {

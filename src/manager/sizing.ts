@@ -3,11 +3,11 @@ import { getDiskSize } from '../../storage/write-buffer.js';
 import { readFileLimits } from '../../system/file-limits.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.js';
 import { stateBytes } from '../cluster/state/usage.js';
+import { getOldSpaceBytes } from '../shared/heap-size.js';
 import type { Logger } from '../shared/logger.js';
 import type { OnLoadProgress } from './replica/load-state.js';
 import type { ManagerConfig } from './shared/config.js';
 import { adviseHeap, computeHeapCapacity, formatMiB } from './shared/heap-capacity.js';
-import { getOldSpaceBytes } from './shared/heap-size.js';
 
 /** The open files that are kept for the database, the peer port and Node.js itself. */
 const RESERVED_FILES = 256;

@@ -4,7 +4,6 @@
  * The library only parses. This file finds duplicate keys and follows aliases and merges itself,
  * because the library needs quadratic time for those, and turns the key `3.10` into `3.1`.
  */
-import { getHeapStatistics } from 'node:v8';
 import {
   type Document,
   isAlias,
@@ -21,6 +20,7 @@ import {
   visit,
   type YAMLMap,
 } from 'yaml';
+import { getFreeHeapBytes } from '../shared/heap-size.js';
 
 /**
  * Other modules get these names here instead of from `yaml`, because in the bundle, a dynamic
@@ -260,7 +260,7 @@ const isMergeKey = ({ value }: Scalar): boolean => typeof value === 'symbol';
  * out. Counting the tokens takes no memory.
  */
 function fitsIntoHeap(text: string): boolean {
-  let freeBytes = getHeapStatistics().total_available_size;
+  let freeBytes = getFreeHeapBytes();
   for (const token of new Lexer().lex(text)) {
     freeBytes -= HEAP_BYTES_PER_TOKEN;
     if (token.startsWith('"')) freeBytes -= token.length * HEAP_BYTES_PER_QUOTED_CHAR;

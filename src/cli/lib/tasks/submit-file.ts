@@ -2,7 +2,6 @@
 import { createReadStream, statSync } from 'node:fs';
 import { Readable } from 'node:stream';
 import { finished } from 'node:stream/promises';
-import { getHeapStatistics } from 'node:v8';
 import { v7 as uuidv7 } from 'uuid';
 import { expandTask, isFields } from '../../../client/short-forms.js';
 import { HIDDEN } from '../../../model/access/credentials.js';
@@ -14,6 +13,7 @@ import { parseDocument } from '../../../model/util/json-numbers.js';
 import { readFieldText } from '../../../model/util/json-text.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
+import { getFreeHeapBytes } from '../../../shared/heap-size.js';
 import { keepArrayTexts, keepInputText, keepInputTexts } from '../../../shared/input-texts.js';
 import { decodeTextStream } from '../../../shared/text-file.js';
 import { UsageError } from '../../../terminal/exit.js';
@@ -127,7 +127,7 @@ export function parseTaskLine(
 function fitsIntoHeap(text: string): boolean {
   if (text.length <= SHORT_LINE_CHARS) return true;
 
-  let freeBytes = getHeapStatistics().total_available_size;
+  let freeBytes = getFreeHeapBytes();
   for (const _ of text.matchAll(/[,[{]/g)) {
     freeBytes -= HEAP_BYTES_PER_VALUE;
     if (freeBytes < 0) return false;

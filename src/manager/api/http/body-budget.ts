@@ -1,7 +1,7 @@
 import { Transform } from 'node:stream';
 import type { FastifyInstance } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
-import { getOldSpaceBytes } from '../../shared/heap-size.js';
+import { getOldSpaceBytes } from '../../../shared/heap-size.js';
 import { ParseBudget } from './parse-budget.js';
 
 /** How many of the largest bodies can be in memory at once. */

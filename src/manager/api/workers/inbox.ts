@@ -4,8 +4,8 @@
  */
 
 import { errorToProblem } from '../../../protocol/errors.js';
+import { getOldSpaceBytes } from '../../../shared/heap-size.js';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
-import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
 import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
 import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';

@@ -36,6 +36,13 @@ export function getOldSpaceBytes(): number {
   return limitBytes - getYoungBytes(limitBytes);
 }
 
+/**
+ * The room for further long-lived objects. V8's `total_available_size` also counts the young
+ * generation, which can be larger than a small old generation.
+ */
+export const getFreeHeapBytes = (): number =>
+  getOldSpaceBytes() - getHeapStatistics().used_heap_size;
+
 function getYoungBytes(heapLimitBytes: number): number {
   // The young generation has two semi-spaces, and as much room again as one for large objects.
   const byFlag = 3 * getSizeFlag('max-semi-space-size');

@@ -133,7 +133,7 @@ t.test('a worker that finds no manager says so', async (t) => {
   const program = start(t, ['http://127.0.0.1:1'], temporary(t));
   await waitFor(
     'a message on stderr',
-    () => /ECONNREFUSED.*no leader/.test(program.stderr()),
+    () => /ECONNREFUSED.*no connection to a leader/.test(program.stderr()),
     program.stderr,
   );
   program.child.kill('SIGTERM');

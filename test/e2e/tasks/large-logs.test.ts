@@ -17,6 +17,8 @@ t.test('logs on a cluster', async (t) => {
     plainText: 'the test reads raw responses with fetch',
   });
   const written = randomBytes(3 << 20);
+  // A page is cut short if its last bytes could be the beginning of a character.
+  written[MAX_PAGE_BYTES] = 0;
   const file = join(temporary(t), 'output');
   writeFileSync(file, written, { mode: 0o644 });
   const run = ['sh', '-c', 'echo note >&2; cat "$0"', file];

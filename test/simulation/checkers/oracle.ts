@@ -94,6 +94,8 @@ export class Oracle {
   >();
   /** The digests of the records after each log index. */
   readonly #digests = new Map<number, Digests>();
+  /** The revision at which each call has taken effect, by the call's key. */
+  readonly #calls = new Map<string, number>();
   /** The digests of a disk with no applied block. */
   readonly empty: Digests = { all: this.#all.text, live: this.#live.text };
 
@@ -164,7 +166,21 @@ export class Oracle {
     this.#digests.delete(entry.index - DIGESTS_KEPT);
   }
 
-  #checkBlock(block: CommandBatch, outcomes: readonly Outcome[], entry: Entry): void {
+  /** A repeated call gets the revision of its first try, and must change nothing, like a tick. */
+  #withoutRepeatedCalls(block: CommandBatch, outcomes: readonly Outcome[]): CommandBatch {
+    const commands = block.commands.map((command, position): Command => {
+      const outcome = outcomes[position] as Outcome;
+      if (command.call === undefined || !('revision' in outcome)) return command;
+      if (this.#calls.get(command.call.key) === outcome.revision) return { type: 'tick' };
+
+      this.#calls.set(command.call.key, outcome.revision);
+      return command;
+    });
+    return { ...block, commands };
+  }
+
+  #checkBlock(committed: CommandBatch, outcomes: readonly Outcome[], entry: Entry): void {
+    const block = this.#withoutRepeatedCalls(committed, outcomes);
     this.steps.batch(block, outcomes, { state: this.state, lookup: this.finished });
     const plain = withoutWorkflows(block, outcomes);
     this.workflows.batch(block, outcomes);

@@ -359,7 +359,7 @@ export class Pass {
       if (this.#withKeptStart.has(preemption)) continue;
       if (!haveSameLimit(queues, schedulingQueueOf(preemption.holder), queue)) continue;
       this.#withKeptStart.add(preemption);
-      this.#order.keepStart(preemption.holder, 'preemption');
+      this.#keepStart(preemption.holder, 'preemption');
       return true;
     }
     return false;
@@ -378,10 +378,16 @@ export class Pass {
       const canHolderStart = this.#search.find(reservation.spec, query) !== null;
       if (canHolderStart) continue;
       this.#withKeptStart.add(reservation);
-      this.#order.keepStart(reservation.spec, 'largeTask');
+      this.#keepStart(reservation.spec, 'largeTask');
       return true;
     }
     return false;
+  }
+
+  #keepStart(holder: TaskSpec, reason: 'preemption' | 'largeTask'): void {
+    this.#order.keepStart(holder, reason);
+    // Under a shared limit, the holder's queue need not be the queue that `run` fills next.
+    this.#feed.fill(schedulingQueueOf(holder));
   }
 
   /**

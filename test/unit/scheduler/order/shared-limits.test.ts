@@ -164,6 +164,22 @@ t.test('a large task that waits for its node does not hold up the other queues',
   t.same(load.run(2000), { small: 10 });
 });
 
+t.test('a start that is kept for a large task does not hold up its other groups', async (t) => {
+  const video = { ...SHARER, perGroup: { concurrency: 1 } };
+  const load = new Load(4, { ses: { concurrency: 10 }, video, mail: SHARER });
+  load.durations['hog'] = 60_000;
+  load.submit('hog', 1).run(STEP_MS);
+
+  // The mail is the first task behind the large one, so its turn is what closes the group `a`.
+  load.submit('video', 1, { group: 'a', priority: 2, resources: { slots: 4 } });
+  load.submit('mail', 1, { priority: 2 });
+  load.submit('video', 1, { group: 'a', priority: 1, resources: { cpuMillis: 1 } });
+  load.submit('video', 1, { group: 'b', resources: { cpuMillis: 2 } });
+  load.apply(register('m', { capacity: { slots: 2 } }));
+
+  t.same(load.run(STEP_MS), { mail: 1, video: 1 });
+});
+
 t.test('the starts in flight count towards the limit and the shares', async (t) => {
   const ses = { rateLimit: perSecond(1, 8) };
   const { state } = new Load(50, { ses, a: { ...SHARER, weight: 3 }, b: SHARER })

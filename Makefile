@@ -26,7 +26,7 @@ help:
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
 
 $(NODE_MODULES): package-lock.json
-	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
+	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 26 or newer with npm' >&2; exit 1; }
 	@# The other install scripts would spend a minute on compiling optional add-ons that we never load.
 	@# When a user installs Quorate from a folder or from git, npm inherits the flags of that command.
 	npm ci --no-audit --no-fund --loglevel=error --ignore-scripts --include=dev --include=optional $(IN_THIS_FOLDER)
@@ -57,7 +57,7 @@ $(PACKABLE): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
 $(RUNNABLE): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
 	@rm -f $(DIST) dist/.tsbuildinfo
 	@node_modules/.bin/esbuild $(filter %.ts,$(filter raft/% system/% storage/% src/% bench/demo/% test/support/%,$(SOURCES))) \
-		--outdir=dist --outbase=. --sourcemap --target=es2023 --log-level=error
+		--outdir=dist --outbase=. --sourcemap --target=es2025 --log-level=error
 	@node dist/src/build/library.js --no-types
 	@touch $@
 

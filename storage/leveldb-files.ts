@@ -127,7 +127,7 @@ export function allocatePages(tables: Iterable<TableInfo>): Buffer {
 export async function readInto(path: string, target: Buffer): Promise<number> {
   const file = await fsp.open(path);
   try {
-    for (let offset = 0; offset < target.length; ) {
+    for (let offset = 0; offset < target.length;) {
       const { bytesRead } = await file.read(target, offset, target.length - offset, offset);
       if (bytesRead === 0) return offset;
       offset += bytesRead;

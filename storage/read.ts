@@ -61,7 +61,7 @@ export async function finish(slices: AsyncIterable<void>): Promise<void> {
  */
 export async function* readAhead<T>(pages: AsyncGenerator<T>): AsyncGenerator<T> {
   try {
-    for (let page = await pages.next(); page.done !== true; ) {
+    for (let page = await pages.next(); page.done !== true;) {
       const next = pages.next();
       // If the caller stops early, nobody will await this promise, so its rejection is handled
       // here.

@@ -52,7 +52,7 @@ async function playTrace(name: string, tasks: readonly Arrival[], nodes: number)
   let lookAt = startedAt;
   let alarms = 0;
   let wasStalled = false;
-  for (let next = 0; next < tasks.length || ends.first !== undefined; ) {
+  for (let next = 0; next < tasks.length || ends.first !== undefined;) {
     const nowMs = Math.min(tasks[next]?.submitMs ?? Infinity, ends.first?.at ?? Infinity);
     for (; lookAt < nowMs; lookAt += LOOK_EVERY_MS) {
       const isStalled = watch.list(cluster.state, lookAt).length > 0;

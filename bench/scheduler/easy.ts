@@ -38,7 +38,7 @@ export function replayEasy(nodeCount: number, tasks: readonly Arrival[]): Waits 
   const waits: Waits = { large: [], others: [] };
   let waiting: Arrival[] = [];
 
-  for (let next = 0; next < tasks.length || waiting.length > 0; ) {
+  for (let next = 0; next < tasks.length || waiting.length > 0;) {
     let nowMs = tasks[next]?.submitMs ?? Number.POSITIVE_INFINITY;
     for (const { running } of nodes)
       for (const { endsAt } of running) nowMs = Math.min(nowMs, endsAt);

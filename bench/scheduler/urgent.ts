@@ -27,7 +27,7 @@ export function replayUrgent(cluster: ReplayCluster, tasks: readonly Arrival[]):
   const startedAt: number[] = [];
   const never = Number.POSITIVE_INFINITY;
   let [lost, stops] = [0, 0];
-  for (let next = 0; next < tasks.length || ends.first !== undefined; ) {
+  for (let next = 0; next < tasks.length || ends.first !== undefined;) {
     const nowMs = Math.min(tasks[next]?.submitMs ?? never, ends.first?.at ?? never);
     cluster.nowMs = nowMs;
 

@@ -97,7 +97,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
         socket.write(`${head}${Buffer.byteLength(body)}\r\n\r\n${body}`);
       };
 
-      socket.on('data', (chunk) => {
+      socket.on('data', (chunk: Buffer) => {
         const data = pending === null ? chunk : Buffer.concat([pending, chunk]);
         const headEnd = data.indexOf('\r\n\r\n');
         if (headEnd < 0) {

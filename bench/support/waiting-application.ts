@@ -68,7 +68,7 @@ const MODES: Record<string, () => Promise<Record<string, number>>> = {
       Number.POSITIVE_INFINITY,
       async (order) => {
         await submit('renew', order, {});
-        for (awake++; awake > MAX_AWAKE; ) await pause(20);
+        for (awake++; awake > MAX_AWAKE;) await pause(20);
       },
     ),
   }),

@@ -110,7 +110,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       name: 'quorate-manager',
       resourceLimits: prepareThreadHeap(),
     });
-    this.#thread = thread.on('error', (error) => this.#fail(error));
+    this.#thread = thread.on('error', (error: Error) => this.#fail(error));
     this.exited = new Promise((resolve) => thread.once('exit', resolve));
 
     thread.on('message', (message: ManagerMessage) => this.#onMessage(message));

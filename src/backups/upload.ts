@@ -23,7 +23,7 @@ export async function* splitIntoParts(bytes: AsyncIterable<Uint8Array>): AsyncGe
   let md5 = createHash('md5');
 
   for await (const chunk of bytes) {
-    for (let offset = 0; offset < chunk.byteLength; ) {
+    for (let offset = 0; offset < chunk.byteLength;) {
       const piece = chunk.subarray(offset, offset + PART_BYTES - filled);
       buffer.set(piece, filled);
       md5.update(piece);

@@ -173,7 +173,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
     plugins: [forBundlers],
     checks: { pluginTimings: false },
     transform: {
-      target: 'node20',
+      target: 'node26',
       // The optional addons of ws.
       define: { 'process.env.WS_NO_BUFFER_UTIL': '1', 'process.env.WS_NO_UTF_8_VALIDATE': '1' },
     },

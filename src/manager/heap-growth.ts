@@ -16,7 +16,7 @@
  * - With a large state, V8's defaults apply again, because the cost of a collection grows with
  *   the number of live objects.
  */
-import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from 'node:perf_hooks';
+import { constants, PerformanceObserver } from 'node:perf_hooks';
 import v8 from 'node:v8';
 import { getOldSpaceBytes, getProcessFlags } from '../shared/heap-size.js';
 
@@ -132,5 +132,4 @@ export function limitHeapGrowth(): void {
 }
 
 const isFullCollection = (entry: object): boolean =>
-  (entry as { detail: NodeGCPerformanceDetail }).detail.kind ===
-  constants.NODE_PERFORMANCE_GC_MAJOR;
+  (entry as { detail: { kind: number } }).detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR;

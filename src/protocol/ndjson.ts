@@ -28,7 +28,7 @@ export class LineSplitter {
 
   push(chunk: Uint8Array): NdjsonLine[] {
     const lines: NdjsonLine[] = [];
-    for (let start = 0; start < chunk.length; ) {
+    for (let start = 0; start < chunk.length;) {
       const end = chunk.indexOf(NEWLINE, start);
       if (!this.#isTooLong) {
         const part = chunk.subarray(start, end < 0 ? chunk.length : end);

@@ -224,7 +224,7 @@ export class DamagedDatabase {
     const file = fs.openSync(join(this.#path, name), 'r');
     try {
       const bytes = Buffer.alloc(length ?? fs.fstatSync(file).size);
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         try {
           const bytesRead = fs.readSync(file, bytes, at, bytes.length - at, offset + at);
           if (bytesRead === 0) break;

@@ -49,7 +49,7 @@ export function readLog(file: Buffer, { corrects = false } = {}): LogFile {
   // After an unreadable fragment, the next fragment is searched for byte by byte.
   let isSearching = false;
 
-  for (let offset = 0; offset < file.length; ) {
+  for (let offset = 0; offset < file.length;) {
     // Skip the padding at the end of a block.
     if (getSpace(offset) < 0) {
       offset++;

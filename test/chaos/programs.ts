@@ -310,7 +310,7 @@ function kill(pid: number): void {
 function zombiesBelow(root: number): number[] {
   const known = listProcesses();
   const below = new Set([root]);
-  for (let size = 0; size !== below.size; ) {
+  for (let size = 0; size !== below.size;) {
     size = below.size;
     for (const { pid, parent } of known) if (below.has(parent)) below.add(pid);
   }

@@ -85,7 +85,7 @@ export class Slot {
       '--noCheck',
       '--noResolve',
       '--target',
-      'es2023',
+      'es2025',
       '--module',
       'nodenext',
       '--verbatimModuleSyntax',

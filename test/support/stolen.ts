@@ -52,7 +52,7 @@ export async function atRest(
   patienceMs = PATIENCE_MS,
 ): Promise<boolean> {
   const until = performance.now() + patienceMs;
-  for (let before = read(); performance.now() < until; ) {
+  for (let before = read(); performance.now() < until;) {
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
     const after = read();
     if (before === null || after === null) return false;

@@ -38,7 +38,7 @@ export function command(): Command {
       let purged = 0;
       const bar = new ProgressBar('deleting', () => ({ done: purged, note: 'tasks' }));
       try {
-        for (let more = true; more; ) {
+        for (let more = true; more;) {
           const response = await client.purgeTasks(olderThan, filter);
           purged += response.purged;
           more = response.more;

@@ -230,7 +230,7 @@ class ByteReader {
   /** Returns null if fewer bytes are left. */
   async take(length: number): Promise<Buffer | null> {
     const bytes = Buffer.alloc(length);
-    for (let index = 0; index < length; ) {
+    for (let index = 0; index < length;) {
       if (this.#rest.length === 0 && !(await this.#fill())) return null;
       const taken = this.#rest.copy(bytes, index);
       this.#rest = this.#rest.subarray(taken);

@@ -88,7 +88,7 @@ export class Reads {
 
   /** Serves every round whose index is applied. */
   applied(index: LogIndex): void {
-    for (let i = 0; i < this.#openRounds.length; ) {
+    for (let i = 0; i < this.#openRounds.length;) {
       const round = this.#openRounds[i] as Round;
       if (round.index === null || round.index > index) {
         i += 1;
@@ -107,7 +107,7 @@ export class Reads {
   }
 
   #requeueOverdueRounds(nowMs: MonotonicTime): void {
-    for (let i = 0; i < this.#openRounds.length; ) {
+    for (let i = 0; i < this.#openRounds.length;) {
       const round = this.#openRounds[i] as Round;
       const hasExpiredReader = (round.readers[0] as Reader).deadline <= nowMs;
       const isLost = round.index === null && nowMs - round.startedAt >= this.#roundTimeoutMs;

@@ -386,7 +386,7 @@ export class AttemptOutput {
 async function readEnd(store: OutputStore): Promise<StoredEnd['parts']> {
   const { total } = store;
   let parts: StoredEnd['parts'] = [];
-  for (let position = Math.max(0, total - OUTPUT_BYTES); position < total; ) {
+  for (let position = Math.max(0, total - OUTPUT_BYTES); position < total;) {
     const chunk = await store.read(position).catch(() => null);
     if (chunk === null || chunk.bytes.length === 0) return [];
     const added = [...splitOutput(chunk.bytes, chunk.segments, chunk.marks)].map(

@@ -219,7 +219,7 @@ export class StoredLog implements OutputStore {
 }
 
 function writeAll(file: number, bytes: Uint8Array): void {
-  for (let offset = 0; offset < bytes.length; ) offset += writeSync(file, bytes, offset);
+  for (let offset = 0; offset < bytes.length;) offset += writeSync(file, bytes, offset);
 }
 
 /** Reads a part from `begin` up to at most `end`. Positions count from the part's beginning. */

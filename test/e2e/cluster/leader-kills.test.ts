@@ -89,7 +89,7 @@ class Load {
   }
 
   async #submitBatches(): Promise<void> {
-    for (let next = 1; !this.#isStopped; ) {
+    for (let next = 1; !this.#isStopped;) {
       if (this.#cluster.acknowledged.size - this.completed > MAX_UNFINISHED) {
         await sleep(systemClock, 10);
         continue;

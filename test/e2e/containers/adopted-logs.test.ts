@@ -144,7 +144,7 @@ class ScriptedContainer {
   async #read() {
     const log = { stdout: '', stderr: '' };
     const { output } = this.#worker;
-    for (let from = 0; from < output.total; ) {
+    for (let from = 0; from < output.total;) {
       const page = await output.read(from, 0, systemClock);
       let offset = 0;
       const { length } = page.output;

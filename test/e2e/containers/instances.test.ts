@@ -215,7 +215,7 @@ t.test(
 
         // All four paths overlap. Whichever service starts, the others wait until it is deleted.
         const order: string[] = [];
-        for (const left = new Set('abcd'); left.size > 0; ) {
+        for (const left = new Set('abcd'); left.size > 0;) {
           const holder = await waitFor('the next writer', () =>
             [...left].find((name) => read('journal', 'log').includes(`start ${name}`)),
           );

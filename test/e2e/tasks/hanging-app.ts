@@ -36,7 +36,7 @@ const handlers = defineHandlers({
   /** Runs the command, and then fills the heap of its thread. */
   outOfMemory(command: string) {
     execSync(command, { stdio: 'ignore' });
-    for (const kept = []; ; ) kept.push(Array(100_000).fill(0.5));
+    for (const kept = []; ;) kept.push(Array(100_000).fill(0.5));
   },
   breakpoint() {
     // biome-ignore lint/suspicious/noDebugger: the test attaches a debugger.

@@ -22,7 +22,7 @@ t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
     'tsconfig.json': JSON.stringify({
       include: ['src', 'test'],
       exclude: ['src/dashboard'],
-      compilerOptions: { target: 'es2023' },
+      compilerOptions: { target: 'es2025' },
     }),
     'older.ts': `export const word: string = 'new';`,
     src: {},

@@ -106,7 +106,7 @@ export class Fleet {
 
   /** Runs until all tasks have finished, or for `ms`. */
   run(ms = 3_000_000): this {
-    for (const until = this.at + ms; this.state.tasks.size > 0 && this.at < until; ) {
+    for (const until = this.at + ms; this.state.tasks.size > 0 && this.at < until;) {
       while (this.#place() || this.#scheduler.hasMore);
       this.at = Math.min(until, nextDueMs(this.state) ?? until, ...this.#ends.map(({ at }) => at));
       this.apply(...this.#ends.filter(({ at }) => at <= this.at).map(({ report }) => report));

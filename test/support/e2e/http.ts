@@ -20,7 +20,7 @@ export async function fetchWith(
   const { origin, protocol } = new URL(url);
   const [request, tls] =
     protocol === 'https:'
-      ? [httpsRequest, (await createTrust(token)(origin)) as RequestOptions]
+      ? [httpsRequest, (await createTrust(token)(origin)) as object]
       : [httpRequest, {}];
   const options = {
     ...tls,

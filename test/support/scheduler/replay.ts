@@ -70,7 +70,7 @@ export function replayArrivals(cluster: ReplayCluster, tasks: readonly Arrival[]
   const ends = new Heap<{ at: number; id: string }>((a, b) => a.at < b.at);
   const waits: Waits = { large: [], others: [] };
   const never = Number.POSITIVE_INFINITY;
-  for (let next = 0; next < tasks.length || ends.first !== undefined; ) {
+  for (let next = 0; next < tasks.length || ends.first !== undefined;) {
     const nowMs = Math.min(tasks[next]?.submitMs ?? never, ends.first?.at ?? never);
     cluster.nowMs = nowMs;
     while (ends.first?.at === nowMs) cluster.finish(ends.remove()?.id as string);

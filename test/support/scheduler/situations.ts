@@ -90,7 +90,7 @@ export function playSituation(build: Build, situation: Situation, hasBreaker = t
   const busy = [...state.tasks.values()].map(({ id }) => id);
   const busyUntil = 2 * situation.spanMs + 3_600_000;
 
-  for (let next = 0; next < tasks.length || state.tasks.size > busy.length; ) {
+  for (let next = 0; next < tasks.length || state.tasks.size > busy.length;) {
     const { nowMs } = cluster;
     // End the long tasks if their time is up, and submit the tasks that have arrived.
     if (nowMs >= busyUntil) for (const id of busy.splice(0)) cluster.finish(id);

@@ -167,7 +167,7 @@ function kindOfFile(file: string): string {
 export function footerMeaning(file: string): string {
   const bytes = readFileSync(file).subarray(-FOOTER_BYTES);
   const handles: bigint[] = [];
-  for (let at = 0; handles.length < 4 && at < 40; ) {
+  for (let at = 0; handles.length < 4 && at < 40;) {
     let value = 0n;
     for (let shift = 0n; ; shift += 7n) {
       const byte = bytes[at++] as number;

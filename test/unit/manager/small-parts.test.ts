@@ -167,7 +167,7 @@ t.test('thousands of watches are served in batches, and each gets its line once'
   }
 
   let largestBatch = 0;
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const before = actual.length;
     more = watches.flush(0, 64);
     await tick();

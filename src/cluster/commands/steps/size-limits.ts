@@ -104,7 +104,7 @@ export const hasRoomForWaits = (state: ClusterState, task: TaskEntry, count: num
  */
 export function mayOverdrawForChildren(state: ClusterState, task: TaskEntry): boolean {
   const lineage = new Set<TaskId | undefined>();
-  for (let next: TaskEntry | undefined = task; next !== undefined && !lineage.has(next.id); ) {
+  for (let next: TaskEntry | undefined = task; next !== undefined && !lineage.has(next.id);) {
     lineage.add(next.id);
     // A member's `parent` is its workflow, and a workflow's `owner` is the task that has started
     // it.

@@ -53,7 +53,7 @@ export class JsonBody {
   async parseInParts(response: OpenResponse, pause: () => Promise<void>): Promise<unknown> {
     const parts: Buffer[] = [];
     let heapBytes = 0;
-    for (let start = 0; start <= this.#bytes.length; ) {
+    for (let start = 0; start <= this.#bytes.length;) {
       const scan = scanJson(this.#bytes, start, PART_BYTES);
       if (scan.depth > MAX_TEXT_DEPTH) throw tooDeep();
       parts.push(this.#bytes.subarray(start, scan.end));

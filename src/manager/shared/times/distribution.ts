@@ -37,7 +37,7 @@ export class Distribution {
       if (rank === count) return Math.round(maxMs);
 
       let bucket = -1;
-      for (let seen = 0; seen < rank; ) {
+      for (let seen = 0; seen < rank;) {
         bucket++;
         for (const part of parts) seen += part.#counts[bucket] ?? 0;
       }

@@ -227,7 +227,7 @@ export class Supervisor implements ProcessLauncher {
   }
 
   #onData(chunk: Buffer): void {
-    for (let offset = 0; offset < chunk.length; ) {
+    for (let offset = 0; offset < chunk.length;) {
       if (this.#expected === null) offset = this.#readLine(chunk, offset);
       else offset = this.#readOutput(chunk, offset, this.#expected);
     }

@@ -347,7 +347,7 @@ class HandlerThread {
     this.handlers.catch(() => {});
 
     this.#thread.on('message', (event: ThreadEvent) => this.#onEvent(event));
-    this.#thread.on('error', (error) => {
+    this.#thread.on('error', (error: Error) => {
       this.#crash = `the handler's thread ended: ${error.message}`;
     });
     this.#thread.on('exit', (code) => this.#onExit(code));

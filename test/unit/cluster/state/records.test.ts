@@ -450,7 +450,7 @@ t.test(
 
     const walk = (filter: Partial<TaskQuery>, limit: number, { newestFirst = false } = {}) => {
       const seen: string[] = [];
-      for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
+      for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length;) {
         const page = listFromIndex(
           state,
           { ...ANY_TASK, scope: EVERYTHING, ...filter },

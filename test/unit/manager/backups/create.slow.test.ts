@@ -188,7 +188,7 @@ t.test(
     t.ok(closed.includes('unread') && closed.includes('slow'), closed.join());
 
     const large = await createTestBackup('large');
-    for (let bytes = 0; bytes < 1.1 * MIN_BYTES_PER_PERIOD; )
+    for (let bytes = 0; bytes < 1.1 * MIN_BYTES_PER_PERIOD;)
       bytes += (await large.next()).value.length;
     await clock.advance(PROGRESS_PERIOD_MS);
     await large.next();

@@ -58,7 +58,7 @@ t.test('a list uses the packs that it scans, and a bulk cancel reads each once',
   t.match(await list({ label: 'half=1', limit: 2 }), [TASKS[1], TASKS[3]]);
   t.same(read, []);
 
-  for (let page = {}; state.tasks.size > 0; ) {
+  for (let page = {}; state.tasks.size > 0;) {
     const body = { filter: { state: 'pending' }, ...page };
     page = { cursor: (await sim.wait(sim.call(leader, 'cancelTasks', { body }))).cursor };
   }

@@ -23,7 +23,7 @@ function openLogs(t: Test, clock: ManualClock, directory: string, printer?: Outp
 /** The pieces of the log of epoch 1, each as its time and its text. */
 async function readTimes(logs: TaskLogs, since?: number): Promise<[number | null, string][]> {
   const pieces: [number | null, string][] = [];
-  for (let from = 0; ; ) {
+  for (let from = 0; ;) {
     const filter = since === undefined ? null : { since };
     const response = await logs.read({ taskId: 't1', epoch: 1, from, waitMs: 0, ...filter });
     if (response === null || response.to === response.from) return pieces;

@@ -47,7 +47,7 @@ async function readAll(
 ): Promise<{ out: string; err: string; lostBytes: number; finished: boolean }> {
   const [out, err]: [Buffer[], Buffer[]] = [[], []];
   let lostBytes = 0;
-  for (let from = 0; ; ) {
+  for (let from = 0; ;) {
     const response = await readPage(logs, epoch, from);
     if (response === null) throw new Error('the worker has no such log');
     lostBytes += response.from - from;

@@ -119,7 +119,7 @@ export class DescendantSearch {
   ): Promise<boolean> {
     let owesUndo = false;
 
-    for (let from = 0, isAtEnd = false; !isAtEnd; ) {
+    for (let from = 0, isAtEnd = false; !isAtEnd;) {
       const members = readMembers(from);
       from += members.length;
       isAtEnd = members.length < UNITS_PER_SLICE;

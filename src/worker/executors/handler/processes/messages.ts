@@ -49,7 +49,7 @@ export class MessageReader {
 
   /** Throws `protocolError`. */
   *read(chunk: Uint8Array): Generator<Message> {
-    for (let start = 0; start < chunk.length; ) {
+    for (let start = 0; start < chunk.length;) {
       const end = chunk.indexOf(NEWLINE, start);
       const part = chunk.subarray(start, end < 0 ? chunk.length : end);
       this.#parts.push(part);

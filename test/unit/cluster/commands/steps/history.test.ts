@@ -513,7 +513,7 @@ t.test('the pages of the view have each row once, the last first', async (t) => 
   });
 
   const pages: string[][] = [];
-  for (let before: number[] | null = []; before !== null; ) {
+  for (let before: number[] | null = []; before !== null;) {
     const { checkpoints, open, next } = checkpointViews(reader(), cluster.task('a'), 2, before);
     pages.push(checkpoints.map(({ kind, payload }) => `${kind} ${payload ?? ''}`));
     t.match(open, [{ name: 'z', endedAt: null }]);

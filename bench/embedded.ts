@@ -2,7 +2,7 @@
  * An application with `startAgent`, beside the same application on BullMQ with one Redis that syncs
  * every write, and beside the build in `--base`. The sides alternate. Memory is that of the
  * application and its Redis. BullMQ keeps 2,000 finished jobs, and Quorate all.
- * `node dist/bench/embedded.js [--base CLONE] [--rounds 5] [--seconds 1.5] [--node 24] [--only TEXT]`
+ * `node dist/bench/embedded.js [--base CLONE] [--rounds 5] [--seconds 1.5] [--node 26] [--only TEXT]`
  * `--only` runs just the loads whose names contain the text, and records no result.
  */
 import { join, resolve } from 'node:path';

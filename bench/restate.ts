@@ -1,6 +1,6 @@
 /**
  * Durable steps, children, signals and sleeps beside Restate. Each side has three servers, and one
- * process for its callers and its handlers. The sides take turns. This needs Node.js 22 or later.
+ * process for its callers and its handlers. The sides take turns.
  * `--server` is the program in the npm package `@restatedev/restate-server-linux-x64`.
  * `node dist/bench/restate.js --server PATH [--rounds 3] [--only PATTERN]`
  */

@@ -14,7 +14,6 @@
 import * as fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { MessageChannel } from 'node:worker_threads';
 import { Level } from 'level';
 import type { ServerId } from '../raft/ids.js';
 import { isOpenExclusively } from '../system/folder-lock.js';
@@ -376,14 +375,7 @@ interface LevelDeviceParts {
   readonly deferral?: DeferredTables;
 }
 
-/**
- * PERF: each value that LevelDB returns has a buffer of its own, and V8 lets dead buffers pile up to
- * 64 MiB. After a start had read a large state, glibc kept that memory for good. Transferring a
- * buffer to a closed port frees the buffer at once. Node.js 20 has no `ArrayBuffer.transfer`.
- */
-const CLOSED_PORT = new MessageChannel().port1;
-CLOSED_PORT.close();
-/** Smaller values are collected soon anyway, because their objects fill the young generation. */
+/** `release` skips smaller values. They are collected soon anyway, because their objects fill the young generation. */
 const MIN_RELEASED_BYTES = 4 << 10;
 
 /** LevelDB and the position file beside it, as one device. */
@@ -482,9 +474,13 @@ class LevelDevice implements Device {
     return readIterator(iterator, range.keysOnly, this.compactor.openIterators);
   }
 
+  /**
+   * PERF: each value that LevelDB returns has a buffer of its own, and V8 lets dead buffers pile up
+   * to 64 MiB. After a start had read a large state, glibc kept that memory for good. A transfer to
+   * the length 0 frees the buffer at once.
+   */
   release(value: Uint8Array): void {
-    if (value.length >= MIN_RELEASED_BYTES)
-      CLOSED_PORT.postMessage(null, [value.buffer as ArrayBuffer]);
+    if (value.length >= MIN_RELEASED_BYTES) (value.buffer as ArrayBuffer).transfer(0);
   }
 
   readView(): ReadView {

@@ -59,7 +59,7 @@ export async function listenOnSocket(
 
 /**
  * Removes a socket, if it exists. This avoids `rmSync`, which would stat the socket first. If the
- * most recent stat was of a socket, Node.js 20 resolves modules without following links, and a
+ * most recent stat was of a socket, Node.js 26.0 resolves modules without following links, and a
  * linked package then cannot find its dependencies.
  */
 export function removeSocket(path: string): void {

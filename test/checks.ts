@@ -1,8 +1,5 @@
 import { ALL_PAGES, type ListParts } from './runner/checks/part.js';
 
-const RUN_INTEGRATION =
-  'node --enable-source-maps dist/test/runner/run-groups.js dist/integration-groups/*.js';
-
 export const listParts: ListParts = () => [
   {
     name: 'verify',
@@ -24,7 +21,11 @@ export const listParts: ListParts = () => [
     name: 'integration',
     what: 'The tests pass that play long stories on whole clusters, such as the scenarios.',
     tier: 'ci',
-    command: ['sh', '-c', RUN_INTEGRATION],
+    command: [
+      'sh',
+      '-c',
+      'node --enable-source-maps dist/test/runner/run-groups.js dist/integration-groups/*.js',
+    ],
     env: { TAP_TIMEOUT: '400' },
   },
   {
@@ -60,15 +61,6 @@ export const listParts: ListParts = () => [
       'node --enable-source-maps dist/test/runner/run-groups.js dist/slow-groups/*.js',
     ],
     env: { TAP_TIMEOUT: '400' },
-  },
-  {
-    name: 'newest-node',
-    what: 'The quick tests and the integration tests pass on the newest Node.js.',
-    tier: 'gate',
-    guards: ['src/build', 'src/shared', 'system', 'package-lock.json'],
-    command: ['sh', '-c', `make --no-print-directory test && ${RUN_INTEGRATION}`],
-    env: { TAP_TIMEOUT: '400' },
-    nodeRelease: 26,
   },
   {
     name: 'audit',

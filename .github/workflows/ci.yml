@@ -18,12 +18,8 @@ jobs:
   contributor:
     runs-on: ubuntu-latest
     timeout-minutes: 20
-    strategy:
-      fail-fast: false
-      matrix:
-        node: [20, 24]
     container:
-      image: node:${{ matrix.node }}-bookworm
+      image: node:26-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v4
@@ -39,14 +35,8 @@ jobs:
       fail-fast: false
       matrix:
         job: [quick, simulation, e2e, features, more, slow, crash, sites, package]
-        node: [20]
-        include:
-          - { job: quick, node: 24 }
-          - { job: e2e, node: 24 }
-          - { job: features, node: 24 }
-          - { job: more, node: 24 }
     container:
-      image: node:${{ matrix.node }}-bookworm
+      image: node:26-bookworm
       # The tests start their own Docker engine, whose storage cannot be on an overlay file system.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:

@@ -18,7 +18,7 @@ jobs:
       matrix:
         shard: [1, 2, 3, 4, 5, 6]
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # The tests start their own Docker engine, whose storage cannot be on an overlay file system.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:

@@ -1,6 +1,6 @@
 # An image for managers and workers, made from the packed package:
 #   npm pack ../.. && docker build --tag quorate --file Dockerfile .
-ARG BASE=node:24-bookworm-slim
+ARG BASE=node:26-bookworm-slim
 FROM ${BASE}
 # PID 1 must forward signals and reap orphaned processes. Node.js does neither.
 RUN apt-get update && apt-get install --yes --no-install-recommends tini && rm -rf /var/lib/apt/lists/*

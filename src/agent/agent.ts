@@ -10,7 +10,6 @@ import { QuorateClient } from '../client/quorate-client.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import { pause, systemClock, waitAtMost } from '../shared/clock.js';
-import { defer } from '../shared/deferred.js';
 import { prepareThreadHeap } from '../shared/heap-size.js';
 import type { Logger } from '../shared/logger.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
@@ -60,9 +59,9 @@ function canRunInstances({ state, capabilities }: NodeView): boolean {
 }
 
 export class RunningAgent<Worker extends AgentWorker> {
-  readonly #failure = defer<Error>();
-  readonly #serving = defer<ManagerInfo>();
-  readonly #locked = defer();
+  readonly #failure = Promise.withResolvers<Error>();
+  readonly #serving = Promise.withResolvers<ManagerInfo>();
+  readonly #locked = Promise.withResolvers<void>();
   /** Resolves after a fatal error of the manager, when the agent has closed itself. */
   readonly failed = this.#failure.promise;
   /** Resolves when the manager accepts the agent's token. Rejects if the agent ends before. */
@@ -157,7 +156,7 @@ export class RunningAgent<Worker extends AgentWorker> {
    * The manager's metrics as text. Rejects with `shuttingDown`, or after a while with `noLeader`.
    */
   async metrics(): Promise<string> {
-    const { promise: response, resolve: waiter } = defer<string | null>();
+    const { promise: response, resolve: waiter } = Promise.withResolvers<string | null>();
     this.#metricsWaiters.add(waiter);
     if (this.#managerStopped === null) this.#thread.postMessage('metrics');
     else waiter(null);

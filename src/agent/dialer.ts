@@ -1,7 +1,6 @@
 import type { RunningManager } from '../manager/manager.js';
 import { bearer } from '../protocol/token.js';
 import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
-import { defer } from '../shared/deferred.js';
 import type { OpenDialer } from '../worker/connection/host.js';
 
 /**
@@ -18,7 +17,7 @@ export class AgentDialer {
 
   /** From now on, connections wait for the manager that the returned function receives. */
   expectManager(): (manager: RunningManager) => void {
-    const started = defer<RunningManager>();
+    const started = Promise.withResolvers<RunningManager>();
     this.#manager = started.promise;
     return started.resolve;
   }

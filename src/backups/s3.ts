@@ -277,10 +277,6 @@ export class S3Store implements ObjectStore {
   }
 }
 
-/**
- * On Node.js 20, the SDK warns that its future releases will need a newer Node.js. Our users cannot
- * act on that, because the SDK is bundled. Only a variable turns the warning off.
- */
 function createClient(config: S3ClientConfig, idleTimeoutMs: number): S3Client {
   const requestHandler = {
     connectionTimeout: CONNECT_TIMEOUT_MS,
@@ -288,15 +284,7 @@ function createClient(config: S3ClientConfig, idleTimeoutMs: number): S3Client {
     requestTimeout: RESPONSE_TIMEOUT_MS,
     throwOnRequestTimeout: true,
   };
-
-  const variable = 'AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED';
-  const wasSet = variable in process.env;
-  process.env[variable] ??= 'true';
-  try {
-    return new S3Client({ ...config, requestHandler });
-  } finally {
-    if (!wasSet) delete process.env[variable];
-  }
+  return new S3Client({ ...config, requestHandler });
 }
 
 /** Returns a handler for `catch` that turns the S3 error with this name into null. */

@@ -35,7 +35,7 @@ import { createWheel, readPythonProject } from './wheel.js';
 process.chdir(packageRoot());
 const read = (path: string): string => readFileSync(path, 'utf8');
 const write = (name: string, text: string): void => writeFileSync(`dist/lib/${name}`, text);
-const { version, dependencies, peerDependencies } = JSON.parse(read('package.json'));
+const { version, engines, dependencies, peerDependencies } = JSON.parse(read('package.json'));
 const INSTALLED = Object.keys({ ...dependencies, ...peerDependencies });
 
 /** The modules that applications can import, such as `quorate-cluster/client`. */
@@ -235,12 +235,21 @@ async function bundleLibrary(): Promise<OutputChunk[]> {
 
 /**
  * The command is CommonJS, because the loader of ES modules would make a short command 10 % slower.
+ * It checks the release of Node.js first, because npm only warns about `engines`.
  */
 function writeCommand(): void {
+  const oldest = Number(engines.node.replace('>=', ''));
+  const code = `#!/usr/bin/env node
+const { node, bun, deno } = process.versions;
+if (Number.parseInt(node, 10) < ${oldest} && !bun && !deno) {
+  console.error('error: Quorate needs Node.js ${oldest} or newer, but this is Node.js ' + node + '. Install a newer Node.js.');
+  process.exit(1);
+}
+require('../lib/command.cjs');
+`;
+
   writeFileSync('dist/bin/package.json', '{ "type": "commonjs" }\n');
-  writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nrequire('../lib/command.cjs');\n", {
-    mode: 0o755,
-  });
+  writeFileSync('dist/bin/quorate.js', code, { mode: 0o755 });
 }
 
 async function writeThreads(): Promise<void> {

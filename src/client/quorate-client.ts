@@ -12,7 +12,6 @@ import {
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
 import type { UnaryTransport } from '../protocol/transport.js';
-import { defer } from '../shared/deferred.js';
 import { uuidBytes } from '../shared/random.js';
 import type { ClientOptions } from './caller.js';
 import { checkOptions, type OptionNames } from './check-options.js';
@@ -229,7 +228,7 @@ export class QuorateClient<
       }
 
       const previousQueued = lastQueued;
-      const { promise: queued, resolve } = defer();
+      const { promise: queued, resolve } = Promise.withResolvers<void>();
       const startNext = (): void => resolve();
       lastQueued = queued;
 
@@ -331,7 +330,8 @@ export class QuorateClient<
     sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
     const { id = this.createTaskId() } = workflow;
-    const { promise: submitted, resolve: resolveSubmitted } = defer<SubmittedWorkflow>();
+    const { promise: submitted, resolve: resolveSubmitted } =
+      Promise.withResolvers<SubmittedWorkflow>();
     const draft: WorkflowDraft = { id, tasks: [], middlewareCalls: [], submitted };
 
     const collectAndSend = async (): Promise<SubmittedWorkflow> => {

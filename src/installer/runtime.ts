@@ -20,10 +20,10 @@ export interface NodeDownload {
 
 export const PINNED_NODE: NodeDownload = {
   baseUrl: 'https://nodejs.org/dist',
-  version: '24.21.0',
+  version: '26.13.1',
   checksums: {
-    x64: '6e1db87ef58b8819e5d5402eff1536491b18edd8eb7bee5ef7897876e88dc5ff',
-    arm64: '724282c3b43aec998aa9527380465b45d229e021b58035f5f4f63095eabfe5d5',
+    x64: '518674de2b621728a5e4486f5fb3b7d2900bb3cc4aa97969edaa463db99f9778',
+    arm64: '80a330b35415382878df18d41afbd106ea89bfb3be0087d6608e289a14c5cc7d',
   },
 };
 const DOWNLOAD_TIMEOUT_MS = 15 * 60_000;

@@ -3,7 +3,7 @@
  * starts a garbage collection itself.
  *
  * Suppose that a manager has 30 MiB of live objects. On a large machine, V8 lets the old generation
- * reach four times that size before it collects, and Node.js 24 doubles both semi-spaces of the
+ * reach four times that size before it collects, and it doubles both semi-spaces of the
  * young generation until each has 64 MiB. The maximum sizes are fixed before our code runs. But V8
  * reads two flags whenever it grows a generation, so we choose those flags again after each
  * collection:

@@ -1,5 +1,4 @@
 import type { Clock } from '../shared/clock.js';
-import { defer } from '../shared/deferred.js';
 import type { Logger } from '../shared/logger.js';
 import type { Random } from '../shared/random.js';
 import type { Keyring } from './keys/keyring.js';
@@ -35,7 +34,7 @@ type Closer = () => Promise<void> | void;
  * Closes the parts of a manager when it is stopped or fails, in the reverse order of their start.
  */
 export class Lifecycle {
-  readonly #failed = defer<Error>();
+  readonly #failed = Promise.withResolvers<Error>();
   /** Resolves with the error of `fail`, when everything is closed. */
   readonly failed = this.#failed.promise;
   readonly #logger: Logger;

@@ -48,7 +48,7 @@ export const systemClock: Clock = {
           ? setTimeout(call, left)
           : setTimeout(() => wait(left - MAX_TIMER_MS), MAX_TIMER_MS);
     };
-    // Node.js 22 and later warn about a negative time.
+    // Node.js warns about a negative time.
     wait(Math.max(0, ms));
     // Under jsdom, the handle is a plain number.
     return { cancel: () => clearTimeout(handle), unref: () => void handle.unref?.() };

@@ -7,7 +7,7 @@ import {
 } from 'node:worker_threads';
 
 const MEBI = 1 << 20;
-/** The largest young generation of the supported releases, that of Node.js 24. */
+/** The largest young generation that V8 chooses by itself. */
 const MAX_YOUNG_BYTES = 192 * MEBI;
 
 /** The key under which the main thread passes its Node.js flags to a manager's thread. */

@@ -23,7 +23,6 @@ import type {
 } from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
 import { sleep, systemClock } from '../shared/clock.js';
-import { type Deferred, defer } from '../shared/deferred.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
 import { getCurrentOwner } from '../worker/executors/handler/current-attempt.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
@@ -103,7 +102,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   /**
    * The handlers that the clock waits for, by *epoch*, which is the unique number of an attempt.
    */
-  readonly #busy = new Map<number, Deferred<void>>();
+  readonly #busy = new Map<number, PromiseWithResolvers<void>>();
   /** By epoch. One call of a batch handler counts as an activity of the batch's first attempt. */
   readonly #activities = new Map<number, Activity>();
   /** The names of the handlers whose next success is lost. */
@@ -405,7 +404,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     // A handler is assumed to await its running steps, so it does not count in addition to them.
     const inProgress = Math.max(handlers, steps);
     const waitingForClock = sleeps + (isIdle ? 1 : 0);
-    if (inProgress > waitingForClock) getOrCreate(this.#busy, epoch, defer<void>);
+    if (inProgress > waitingForClock)
+      getOrCreate(this.#busy, epoch, () => Promise.withResolvers<void>());
     else this.#markIdle(epoch);
   }
 

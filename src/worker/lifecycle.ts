@@ -13,7 +13,6 @@
 
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
-import { defer } from '../shared/deferred.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import type { WorkerContext } from './context.js';
 import { describeThrown } from './executors/describe-thrown.js';
@@ -37,11 +36,11 @@ const SLOW_LOAD_MS = 30_000;
 
 export class WorkerLifecycle {
   readonly parts: WorkerParts;
-  readonly #failed = defer<Error>();
+  readonly #failed = Promise.withResolvers<Error>();
   /** Resolves with the reason if the worker stops by itself. */
   readonly failed = this.#failed.promise;
   readonly #closeOnSignal: (options: WorkerCloseOptions) => Promise<void>;
-  readonly #registered = defer();
+  readonly #registered = Promise.withResolvers<void>();
   readonly #identitySearch = new AbortController();
   /** Resolves when the worker has adopted its containers. It is false if the worker was stopped. */
   #prepared: Promise<boolean> | null = null;

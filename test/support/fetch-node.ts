@@ -3,9 +3,6 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from './package-root.js';
 
-/** The releases of Node.js that the package supports. The README names the same. */
-export const NODES = [20, 22, 24, 26] as const;
-
 /**
  * The folder with the newest `node` of a release, fetched from npm once and kept in .out; null if
  * npm cannot fetch it.

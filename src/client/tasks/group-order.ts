@@ -2,7 +2,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { defaultQueue } from '../../model/queue.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { defer } from '../../shared/deferred.js';
 
 /**
  * Returns a key that is the same for all tasks that must keep their order, or null if the task has
@@ -47,7 +46,7 @@ export class GroupOrder {
 
     const previous = this.#lastQueuedByKey.get(key);
     const turn = { isQueued: false };
-    const { promise: queued, resolve } = defer();
+    const { promise: queued, resolve } = Promise.withResolvers<void>();
     const release = (): void => {
       turn.isQueued = true;
       if (this.#lastQueuedByKey.get(key) === queued) this.#lastQueuedByKey.delete(key);

@@ -1,5 +1,4 @@
 import type { ComponentChildren } from 'preact';
-import { groupBy } from '../../model/util/multimap.js';
 import { NodeLink } from './common.js';
 
 export interface Column<Row> {
@@ -28,7 +27,7 @@ interface Props<Row> {
 export function Table<Row>({ columns, rows, keyOf, groupOf, ...attributes }: Props<Row>) {
   if (rows.length === 0) return null;
 
-  const groups = groupBy(rows, (row) => groupOf?.(row));
+  const groups = Map.groupBy(rows, (row) => groupOf?.(row));
 
   return (
     <table {...attributes}>

@@ -30,8 +30,7 @@ export function hasOldAddress(
   current: readonly { readonly api: string }[],
 ): boolean {
   const text = JSON.stringify(definition);
-  const escapeRegExp = (url: string): string => url.replace(/\W/g, '\\$&');
-  const isMentioned = (url: string): boolean => new RegExp(`${escapeRegExp(url)}\\b`).test(text);
+  const isMentioned = (url: string): boolean => new RegExp(`${RegExp.escape(url)}\\b`).test(text);
 
   const knownUrls = old.map(({ api }) => api).filter(isMentioned);
   // The addresses may also be from before an earlier restore, and then the backup does not list

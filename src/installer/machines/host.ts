@@ -163,10 +163,12 @@ export class Host {
 
   /** `archive` is a compressed executable. */
   async uploadRuntime(runtime: string, archive: string): Promise<void> {
+    const advice =
+      'Node.js needs glibc, libstdc++ and libatomic. Small images lack the last one: install libatomic1 on Debian or Ubuntu, or libatomic on RHEL, and run the command again.';
     await this.#upload('run Node.js', `${RUNTIMES}/${runtime}`, archive, [
       'gzip -d >$part/node',
       'chmod 755 $part/node',
-      '$part/node --version',
+      `$part/node --version || { echo ${quote(advice)} >&2; exit 1; }`,
     ]);
   }
 

@@ -23,7 +23,6 @@
  * manager. No connected manager is restarted while a voter is down and will stay down.
  */
 
-import { groupBy } from '../../model/util/multimap.js';
 import { runsManager } from '../layout.js';
 import { planChanges } from './changes.js';
 import { type ClusterFacts, findNode, findProblem, type Reached } from './facts.js';
@@ -81,7 +80,7 @@ function listClusters(members: readonly Reached[], cluster: ClusterFacts): Reach
   const joined = members.filter(
     (machine) => machine.facts.cluster !== null && !isServingWorker(machine, cluster),
   );
-  return [...groupBy(joined, ({ facts }) => facts.cluster).values()];
+  return [...Map.groupBy(joined, ({ facts }) => facts.cluster).values()];
 }
 
 function isServingWorker(machine: Reached, cluster: ClusterFacts): boolean {

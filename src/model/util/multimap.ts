@@ -14,16 +14,6 @@ export function deleteFrom<Key, Item>(sets: Map<Key, Set<Item>>, key: Key, item:
   if (wasPresent && set.size === 0) sets.delete(key);
 }
 
-/** Keeps the order of the items, within each group and among the groups. */
-export function groupBy<Item, Key>(
-  items: Iterable<Item>,
-  keyOf: (item: Item) => Key,
-): Map<Key, Item[]> {
-  const groups = new Map<Key, Item[]>();
-  for (const item of items) getOrCreate(groups, keyOf(item), () => []).push(item);
-  return groups;
-}
-
 /** Adds `amount` to the sum of a key. The key is deleted when its sum becomes 0. */
 export function addToSum<Key>(sums: Map<Key, number>, key: Key, amount: number): void {
   if (amount === 0) return;

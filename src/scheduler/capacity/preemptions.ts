@@ -54,7 +54,6 @@ import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/task.js';
 import { getOpenPreemption } from '../../model/tasks/attempts.js';
 import type { ClusterTime } from '../../model/time.js';
-import { groupBy } from '../../model/util/multimap.js';
 import { TaskOrder } from '../order/order.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import {
@@ -345,7 +344,7 @@ export class Preemptions {
         if (getOpenPreemption(task) !== null) victims.push(task);
       }
     }
-    return groupBy(victims, ({ status }) => status.preemption?.by.taskId);
+    return Map.groupBy(victims, ({ status }) => status.preemption?.by.taskId);
   }
 }
 

@@ -66,7 +66,7 @@ import {
 import { countAllowed } from '../../model/queues/rate-limit.js';
 import { placeOf, type TaskSpec } from '../../model/task.js';
 import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate, groupBy } from '../../model/util/multimap.js';
+import { getOrCreate } from '../../model/util/multimap.js';
 import type { InFlight } from '../in-flight/in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.js';
 import {
@@ -277,7 +277,7 @@ export class TaskOrder {
     for (const { requirements, tasks } of groupByRequirements(this.#selectStartable(arrivals))) {
       const queue = this.#getQueue(schedulingQueueOf(requirements));
       if (!mayStart(queue)) continue;
-      for (const members of groupBy(tasks, (task) => task.own.group).values())
+      for (const members of Map.groupBy(tasks, (task) => task.own.group).values())
         this.#addStream(queue, inOrder(this.#state, members), requirements, null);
       this.#rankQueue(queue);
     }
@@ -548,7 +548,7 @@ export class TaskOrder {
       remaining--;
       addClosed(group);
     }
-    return groupBy(lanes, (lane) => lane.schedulingClass);
+    return Map.groupBy(lanes, (lane) => lane.schedulingClass);
   }
 
   /** Like `#getQueue`, for a group. A caller that has the group's entry passes it as `known`. */

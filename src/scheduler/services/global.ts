@@ -21,7 +21,6 @@ import { matches } from '../../cluster/state/nodes/placement.js';
 import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { ServiceVersion } from '../../model/service.js';
-import { groupBy } from '../../model/util/multimap.js';
 import {
   findVersionToKeep,
   keepOldVersion,
@@ -57,7 +56,7 @@ interface Site {
 export function planGlobal(plan: Plan): boolean {
   const { service, fallback } = plan;
   const { state } = plan.context;
-  const byNode = groupBy(plan.instances, (observed) => observed.nodeId);
+  const byNode = Map.groupBy(plan.instances, (observed) => observed.nodeId);
   const fallbackNodeIds = fallback === null ? null : startFallback(plan, fallback, byNode);
 
   const sites = findEligibleNodes(state, plan.spec).map(

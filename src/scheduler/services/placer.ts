@@ -24,7 +24,6 @@ import {
   type Place,
   type ServiceVersion,
 } from '../../model/service.js';
-import { groupBy } from '../../model/util/multimap.js';
 import { PATIENCE_MS } from './facts.js';
 import { hasStaticPort } from './free-capacity.js';
 import type { Plan } from './plan.js';
@@ -67,7 +66,7 @@ export class Placer {
   constructor(plan: Plan, replicas: number) {
     this.#plan = plan;
     this.#replicas = replicas;
-    this.#instancesByNode = groupBy(plan.instances, ({ nodeId }) => nodeId);
+    this.#instancesByNode = Map.groupBy(plan.instances, ({ nodeId }) => nodeId);
   }
 
   /** Makes new instances prefer any other node that has room. */

@@ -71,8 +71,6 @@ async function areAllClosed(
     return !open.includes(true);
   }
 
-  // Node.js 20 can collect an `AbortSignal.timeout` that only `AbortSignal.any` refers to, and the
-  // timeout then never fires.
   const giveUp = new AbortController();
   const timer = context.instanceHost.clock.after(EXEC_MS, () => giveUp.abort());
   const signal = AbortSignal.any([context.signal, giveUp.signal]);

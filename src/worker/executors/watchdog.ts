@@ -9,7 +9,6 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Clock } from '../../shared/clock.js';
-import { defer } from '../../shared/deferred.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { readScript } from '../shared/assets.js';
 import { DEADLINE_FILE_BYTES, type SharedLease } from '../shared/lease.js';
@@ -51,7 +50,7 @@ export class Watchdog {
   #stopScript: string | null = null;
   #isKilling = false;
   #isDone = false;
-  readonly #done = defer();
+  readonly #done = Promise.withResolvers<void>();
 
   constructor({ epoch }: Assignment, lease: SharedLease, clock: Clock) {
     // Workers of other clusters can have the same epoch on this machine.

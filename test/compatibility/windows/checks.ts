@@ -3,10 +3,10 @@ import { type ListParts, runProgram } from '../../runner/checks/part.js';
 export const listParts: ListParts = () => [
   {
     name: 'windows',
-    what: 'The SDK, agents, `quorate dev` and commands run on Node.js 22 and 20 for Windows, under Wine.',
+    what: 'The SDK, agents, `quorate dev` and commands run on Node.js for Windows, under Wine.',
     tier: 'rotation',
     guards: ['system', 'src/agent', 'test/compatibility/windows'],
-    command: runProgram('compatibility/windows/main', '22', '20'),
+    command: runProgram('compatibility/windows/main', '26'),
     tools: ['wine'],
   },
 ];

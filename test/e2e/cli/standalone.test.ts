@@ -22,6 +22,17 @@ t.setTimeout(0);
 /** Every write to this file fails with ENOSPC. */
 const FULL_DEVICE = '/dev/full';
 
+t.test('the command refuses an old Node.js', async (t) => {
+  const pretend = join(temporary(t), 'old.cjs');
+  writeFileSync(pretend, "Object.defineProperty(process.versions, 'node', { value: '24.21.0' });");
+  const env = { NODE_OPTIONS: `--require ${pretend}` };
+
+  t.match(await cli(t, ['--version'], { env }), {
+    code: 1,
+    stderr: /needs Node\.js 26 or newer, but this is Node\.js 24\.21\.0/,
+  });
+});
+
 t.test('wrong usage and an unreachable cluster', async (t) => {
   const unreachable = ['http://127.0.0.1:9'];
   const usage: [string[], RegExp][] = [

@@ -1,12 +1,11 @@
 /** What a manager changes in its whole process: the flags of V8, and the addon that stays loaded. */
 import { execFile } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { Terminal } from '../../support/e2e/pages.js';
 import t from '../../support/exact-tap.js';
-import { fetchNode, NODES } from '../../support/fetch-node.js';
 import { NEEDS_LINUX } from '../../support/linux.js';
 import { packageRoot } from '../../support/package-root.js';
 import { waitFor } from '../../support/wait.js';
@@ -81,27 +80,18 @@ const CHURN = `
 /** With concurrent marking, the sizes depend on how much processor time the collector's threads get. */
 const UNTIMED_GC = ['--no-incremental-marking', '--single-threaded-gc'];
 
-for (const release of NODES) {
-  const isOwn = process.version.startsWith(`v${release}.`);
-  const bin = isOwn ? dirname(process.execPath) : fetchNode(release);
-  const skip = bin === null && 'npm could not fetch it';
-  t.test(
-    `Node.js ${release} accepts the flags, and keeps a small young generation`,
-    { skip },
-    async (t) => {
-      const churn = (NODE_OPTIONS: string) =>
-        run(join(bin as string, 'node'), [...UNTIMED_GC, '--input-type=module', '-e', CHURN], {
-          env: { NODE_OPTIONS },
-        });
-      const { stdout, stderr } = await churn('--max-old-space-size=2048');
-      t.equal(stderr, '');
-      t.ok(Number(stdout) <= 24, `${stdout} MiB`);
+t.test('Node.js accepts the flags, and keeps a small young generation', async (t) => {
+  const churn = (NODE_OPTIONS: string) =>
+    run(process.execPath, [...UNTIMED_GC, '--input-type=module', '-e', CHURN], {
+      env: { NODE_OPTIONS },
+    });
+  const { stdout, stderr } = await churn('--max-old-space-size=2048');
+  t.equal(stderr, '');
+  t.ok(Number(stdout) <= 24, `${stdout} MiB`);
 
-      // The user's flag only allows a larger size. On a busy machine, V8 does not always use it.
-      let sizedMiB = 0;
-      for (let tries = 0; tries < 5 && sizedMiB <= 24; tries++)
-        sizedMiB = Number((await churn('--max-semi-space-size=64')).stdout);
-      t.ok(sizedMiB > 24, 'unless the user sizes it');
-    },
-  );
-}
+  // The user's flag only allows a larger size. On a busy machine, V8 does not always use it.
+  let sizedMiB = 0;
+  for (let tries = 0; tries < 5 && sizedMiB <= 24; tries++)
+    sizedMiB = Number((await churn('--max-semi-space-size=64')).stdout);
+  t.ok(sizedMiB > 24, 'unless the user sizes it');
+});

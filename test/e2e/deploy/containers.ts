@@ -270,7 +270,7 @@ if (missing !== null) {
   const engine = new Engine();
   try {
     await engine.started();
-    engine.importBase('node:24-bookworm-slim');
+    engine.importBase('node:26-bookworm-slim');
     const terminal = new Terminal(engine);
     await (process.argv[2] === 'kubernetes' ? kubernetes : compose)(terminal);
   } finally {

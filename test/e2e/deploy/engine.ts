@@ -153,7 +153,7 @@ export function debootstrap(root: string, packages: string): void {
  */
 function makeBase(file: string): void {
   const root = `${file}.root`;
-  debootstrap(root, 'tini');
+  debootstrap(root, 'libatomic1,tini');
 
   const local = join(root, 'usr/local');
   cpSync(realpathSync(process.execPath), join(local, 'bin/node'));

@@ -24,7 +24,7 @@ export const STEP_TIMEOUT_MS = 600_000;
 
 /** The cloud kernel has NVMe and ext4 built in, so it boots without an initrd. */
 const PACKAGES =
-  'systemd,systemd-sysv,dbus,udev,kmod,procps,iproute2,openssh-server,libstdc++6,libpam-systemd,linux-image-cloud-amd64,docker.io,busybox-static';
+  'systemd,systemd-sysv,dbus,udev,kmod,procps,iproute2,openssh-server,libstdc++6,libatomic1,libpam-systemd,linux-image-cloud-amd64,docker.io,busybox-static';
 
 /** Returns why this machine cannot run the guest, or null. */
 export function guestUnavailable(): string | null {

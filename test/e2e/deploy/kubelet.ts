@@ -50,7 +50,7 @@ async function buildImages(file: string): Promise<void> {
   const engine = new Engine();
   try {
     await engine.started();
-    engine.importBase('node:24-bookworm-slim');
+    engine.importBase('node:26-bookworm-slim');
 
     const cwd = join(engine.folder, 'work');
     const docker = (...args: string[]) => must('docker', args, { cwd, env: engine.env });

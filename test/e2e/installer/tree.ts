@@ -22,7 +22,7 @@ export const ID_COUNT = 65_536;
 
 /** The tests write ufw's rules with iptables, because ufw itself would bring Python along. */
 const PACKAGES =
-  'systemd,systemd-sysv,dbus,procps,iproute2,openssh-server,libstdc++6,sudo,needrestart,iptables';
+  'systemd,systemd-sysv,dbus,procps,iproute2,openssh-server,libstdc++6,libatomic1,sudo,needrestart,iptables';
 
 /** These units need a console, the internet, or privileges on the host. */
 const MASKED_UNITS = [

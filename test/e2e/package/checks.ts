@@ -7,8 +7,6 @@ export const listParts: ListParts = () => [
     tier: 'gate',
     guards: ['src/cli', 'src/terminal', 'src/agent', 'README.md'],
     command: runTests(['e2e/package/readme.long']),
-    // The first page that people read must work on the oldest release that we support.
-    nodeRelease: 20,
   },
   {
     name: 'package',
@@ -30,7 +28,7 @@ export const listParts: ListParts = () => [
       },
       {
         name: 'install',
-        what: 'The packed file is installed and used on each supported release of Node.js.',
+        what: 'The packed file is installed into an empty project, and runs a task.',
         guards: ['src/build', 'package.json', 'package-lock.json', 'test/e2e/package'],
         command: runProgram('e2e/package/main'),
       },

@@ -2,15 +2,12 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { fetchNode, NODES } from '../../support/fetch-node.js';
 import { packageRoot } from '../../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 
 /**
  * Packs the package, installs the file into an empty project, and runs a task on a cluster from
- * there under each supported release of Node.js. That every locked dependency accepts each release
- * is the subject of lock.test.ts.
+ * there.
  */
 
 /** A user installs all of this. Before you raise this limit, look at what has come in. */
@@ -155,9 +152,7 @@ await close();`,
 }
 
 const here = dirname(process.execPath);
-const release = Number(process.versions.node.split('.')[0]);
 const directory = mkdtempSync(join(tmpdir(), 'quorate-install-'));
-const missing: number[] = [];
 try {
   const packed = await start(
     here,
@@ -213,19 +208,8 @@ try {
   if (NEEDS_PYTHON.skip) process.stderr.write(`skipped a Python handler: ${NEEDS_PYTHON.skip}\n`);
   else await usePython(here, project);
 
-  for (const nodeRelease of NODES) {
-    const bin = nodeRelease === release ? here : fetchNode(nodeRelease);
-    if (bin === null) missing.push(nodeRelease);
-    else {
-      await useWith(bin, project);
-      process.stdout.write(`Node.js ${nodeRelease}: a task ran\n`);
-    }
-  }
+  await useWith(here, project);
+  process.stdout.write('a task ran\n');
 } finally {
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
-}
-
-if (missing.length > 0) {
-  process.stderr.write(`not tried on Node.js ${missing.join(', ')}: npm could not fetch it\n`);
-  process.exitCode = CANNOT_RUN;
 }

@@ -17,10 +17,10 @@
  * `quorate` command uses the unbundled code. A test that fails there without a fault is reported
  * and left out. The tests in `e2e/` do not count, because they take too long.
  *
- * Why not StrykerJS? Its release 10 asks for Node.js 22, and we also test on Node.js 20. Its runner
- * for tap treats a whole file as one test, and many of our files need ten seconds of CPU, so a
- * sample would take hours. Its instrumenter alone would add 67 packages, to replace about a hundred
- * lines on top of the parser that `test/mutation/refusal-coverage` already uses.
+ * Why not StrykerJS? Its runner for tap treats a whole file as one test, and many of our files need
+ * ten seconds of CPU, so a sample would take hours. Its instrumenter alone would add 67 packages,
+ * to replace about a hundred lines on top of the parser that `test/mutation/refusal-coverage`
+ * already uses.
  */
 import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -4,7 +4,6 @@ import { readFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual, parseArgs } from 'node:util';
-import { PINNED_NODE } from '../../../src/installer/runtime.js';
 import { fetchNode } from '../../support/fetch-node.js';
 import { packageRoot } from '../../support/package-root.js';
 import { DIRTY, describeHead, listChanges, listCommitsFrom } from './git.js';
@@ -19,7 +18,6 @@ const root = packageRoot();
 const FOUND_SEEDS = join(root, 'test/runner/checks/found-seeds.json');
 const DEFAULT_ROTATION_MINUTES = 120;
 const OWN_NODE_RELEASE = Number.parseInt(process.versions.node, 10);
-const SERVER_NODE_RELEASE = Number.parseInt(PINNED_NODE.version, 10);
 
 /** These variables narrow or change many parts. */
 const COMMON_VARIABLES =
@@ -73,7 +71,7 @@ function checkArguments(): void {
   if (candidate !== undefined && tier !== 'gate') refuse('CANDIDATE needs TIER=gate');
   if (minutes !== undefined && !(isRotation && Number(minutes) > 0))
     refuse('MINUTES is the budget of the rotation, as in TIER=rotation MINUTES=60');
-  if (node !== undefined && !/^\d+$/.test(node)) refuse('NODE_RELEASE must be a number such as 24');
+  if (node !== undefined && !/^\d+$/.test(node)) refuse('NODE_RELEASE must be a number such as 26');
 }
 
 function askGit<T>(question: () => T): T {
@@ -144,12 +142,6 @@ function customize(declared: Member): Member {
   };
 }
 
-function chooseNodeRelease(part: Part): number {
-  if (part.nodeRelease !== undefined) return part.nodeRelease;
-  if (values.node !== undefined) return Number(values.node);
-  return part.tier === 'gate' && names.length === 0 ? SERVER_NODE_RELEASE : OWN_NODE_RELEASE;
-}
-
 function findNode(release: number): { folder: string; version: string } {
   if (release === OWN_NODE_RELEASE)
     return { folder: dirname(process.execPath), version: process.versions.node };
@@ -161,7 +153,7 @@ function findNode(release: number): { folder: string; version: string } {
 
 function createJob(declared: Part, fullParts: readonly Part[]): Job {
   const part = withFoundSeeds(chooseMember(declared), readFoundSeeds(FOUND_SEEDS));
-  const node = findNode(chooseNodeRelease(part));
+  const node = findNode(Number(values.node ?? OWN_NODE_RELEASE));
   const isSmall = !fullParts.some((full) => isDeepStrictEqual(full, declared));
 
   const ownVariables = listMembers(part).flatMap((member) => member.variables ?? []);

@@ -21,8 +21,6 @@ export interface PartHeading {
   /** What the part shows, in one sentence. */
   readonly what: string;
   readonly tier: Tier;
-  /** The release of Node.js that this part always uses, such as 26. */
-  readonly nodeRelease?: number;
   /**
    * The name of a part that mostly waits. If both parts are to run, this part will run at the same
    * time with the lowest priority, so its verdict must not depend on its speed.

@@ -53,7 +53,6 @@ export async function startStore(
   const directory = temporary(kind);
   const [port, otherPort] = (await freePorts(2)) as [number, number];
   const endpoint = `http://${host}:${port}`;
-  process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] = 'true';
   const s3 = new S3Client({
     endpoint,
     region: REGION,

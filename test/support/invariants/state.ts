@@ -35,7 +35,7 @@ import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/
 import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../../../src/model/tasks/attempts.js';
 import { isBeforeRollout } from '../../../src/model/tasks/kind.js';
 import { invariant } from '../../../src/model/util/invariant.js';
-import { addToSum, groupBy } from '../../../src/model/util/multimap.js';
+import { addToSum } from '../../../src/model/util/multimap.js';
 import { checkGraph } from './graph.js';
 import { checkNamedQueues } from './queues.js';
 import { checkQueues } from './scheduling.js';
@@ -62,7 +62,7 @@ export function checkInvariants(state: ClusterState): void {
 /** Checks that stored payloads and the references of stored tasks match one to one. */
 export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
   const unused = new Set([...records.keys()].filter((key) => key.startsWith(PAYLOAD_RANGE.gte)));
-  const byOwner = groupBy(unused, (key) => key.slice(0, payloadKey(0).length));
+  const byOwner = Map.groupBy(unused, (key) => key.slice(0, payloadKey(0).length));
   const claim = ({ id, length, counts }: DroppedHistory): void => {
     const found = byOwner.get(payloadKey(id))?.filter((key) => unused.delete(key)).length ?? 0;
     const expected = Object.values(counts).reduce((sum, rows) => sum + 2 * rows, length);

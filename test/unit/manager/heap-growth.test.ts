@@ -7,10 +7,9 @@
  */
 import { createFlagChooser, NEWEST_RELEASE } from '../../../src/manager/heap-growth.js';
 import t from '../../support/exact-tap.js';
-import { NODES } from '../../support/fetch-node.js';
 
 const MEBI = 1 << 20;
-const NODE_RELEASE = 24;
+const NODE_RELEASE = 26;
 const [SLOW_YOUNG_GROWTH, SLOW_OLD_GROWTH] = [
   '--semi-space-growth-factor=1',
   '--heap-growing-percent=50',

@@ -4,7 +4,6 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { readComponents } from '../../../src/build/packages.js';
 import t from '../../support/exact-tap.js';
-import { NODES } from '../../support/fetch-node.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const { intersects } = createRequire(import.meta.url)('semver') as {
@@ -25,14 +24,14 @@ const shipped = Object.entries(packages).filter(([path]) =>
   components.some((component) => component['bom-ref'] === path),
 );
 
-t.test('every locked dependency accepts each supported Node.js release', async (t) => {
+t.test('every locked dependency accepts this release of Node.js', async (t) => {
+  const release = `${Number.parseInt(process.versions.node, 10)}`;
+  const rejecting = shipped.filter(
+    ([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, release),
+  );
+
   t.ok(shipped.length > 30, `${shipped.length} packages`);
-  for (const release of NODES) {
-    const rejecting = shipped.filter(
-      ([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, `${release}`),
-    );
-    t.same(rejecting, [], `Node.js ${release}`);
-  }
+  t.same(rejecting, []);
 });
 
 t.test('the lockfile names no registry, so it works with any', async (t) => {

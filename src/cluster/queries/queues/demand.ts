@@ -4,7 +4,6 @@
  */
 
 import type { ClusterTime } from '../../../model/time.js';
-import { groupBy } from '../../../model/util/multimap.js';
 import type { GroupEntry, QueueEntry } from '../../state/entries.js';
 import { isQueuePaused } from '../../state/queues/shared-limits.js';
 import { firstUngrouped } from '../../state/queues/start-order.js';
@@ -35,7 +34,7 @@ export function countDemands(state: ClusterState, nowMs: ClusterTime): Map<strin
     claims.push({ queue, wanted: Math.max(0, countWanted(queue, nowMs) - granted), granted });
   }
 
-  for (const [limiter, rivals] of groupBy(claims, ({ queue }) => queue.limiter ?? queue)) {
+  for (const [limiter, rivals] of Map.groupBy(claims, ({ queue }) => queue.limiter ?? queue)) {
     divideStarts(rivals, countOwnStarts(limiter, nowMs));
     for (const { queue, granted } of rivals) demands.set(queue.name, queue.active + granted);
   }
@@ -54,7 +53,7 @@ function countWanted(queue: QueueEntry, nowMs: ClusterTime): number {
 /** Grants the starts as the scheduler would: by priority first, and then by weight. */
 function divideStarts(claims: readonly Claim[], starts: number): void {
   let left = Math.max(0, starts - claims.filter(({ granted }) => granted > 0).length);
-  const levels = [...groupBy(claims, ({ queue }) => getTopPriority(queue))];
+  const levels = [...Map.groupBy(claims, ({ queue }) => getTopPriority(queue))];
 
   for (const [, level] of levels.sort(([a], [b]) => b - a)) {
     let weights = level.reduce((sum, { queue }) => sum + queue.settings.weight, 0);

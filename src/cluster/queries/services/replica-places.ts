@@ -47,7 +47,6 @@ import {
   subtractAmounts,
 } from '../../../model/services/replica-places.js';
 import type { TaskSpec } from '../../../model/task.js';
-import { groupBy } from '../../../model/util/multimap.js';
 import {
   canPlace,
   getCapacity,
@@ -147,8 +146,8 @@ function listSites(
   needs: readonly Need[],
   added: readonly NodeId[],
 ): Site[] {
-  const byNode = groupBy(all, ({ nodeId }) => nodeId);
-  const additions = groupBy(added, (nodeId) => nodeId);
+  const byNode = Map.groupBy(all, ({ nodeId }) => nodeId);
+  const additions = Map.groupBy(added, (nodeId) => nodeId);
   const stored = new Map(service.places?.map((places) => [places.nodeId, places]));
   const nodeIds = [...new Set([...stored.keys(), ...byNode.keys(), ...added])]
     .filter((nodeId) => nodeId !== null)

@@ -32,7 +32,6 @@ import {
   toggleRootPrefix,
   withoutRootPrefix,
 } from '../../../model/services/route.js';
-import { groupBy } from '../../../model/util/multimap.js';
 import type { ClusterState } from '../../state/state.js';
 import { observeAll, selectListed } from './services.js';
 
@@ -168,7 +167,7 @@ export function shareRoutes(contenders: readonly Contender[]): Map<string, Map<s
   }
 
   allBids.sort(compareBids);
-  for (const rivalBids of groupBy(allBids, ({ match }) => match).values()) {
+  for (const rivalBids of Map.groupBy(allBids, ({ match }) => match).values()) {
     const granted = new Map<string, Bid[]>();
     for (const bid of rivalBids) decideBid(granted, bid);
   }

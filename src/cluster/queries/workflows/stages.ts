@@ -4,8 +4,6 @@
  * longest chain of dependencies, and decides its column.
  */
 
-import { groupBy } from '../../../model/util/multimap.js';
-
 export interface CollapsibleMember {
   /** What the member runs. Members of the same kind are collapsed first. */
   readonly kind: string;
@@ -53,7 +51,7 @@ function numberStages(
   depths: readonly number[],
   maxApart: number,
 ): number[] {
-  const groups = groupBy(keys.keys(), (index) => keys[index]);
+  const groups = Map.groupBy(keys.keys(), (index) => keys[index]);
   const stages = [...groups.values()]
     .flatMap((group) => (group.length > maxApart ? [group] : group.map((index) => [index])))
     .sort(([a = 0], [b = 0]) => (depths[a] as number) - (depths[b] as number) || a - b);

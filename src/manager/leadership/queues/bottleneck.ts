@@ -18,7 +18,6 @@ import { getOwnLimits, type RateLimit, type StartLimits } from '../../../model/q
 import { handlerOf } from '../../../model/task.js';
 import { formatDuration, formatExactDuration } from '../../../model/text/durations.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { groupBy } from '../../../model/util/multimap.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
 /** PERF: `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
@@ -74,7 +73,7 @@ function findLargest<Part extends { readonly tasks: number }>(
   parts: readonly Part[],
   keyOf: (part: Part) => string,
 ): Part[] {
-  const totals = [...groupBy(parts, keyOf).values()].map((same) => ({
+  const totals = [...Map.groupBy(parts, keyOf).values()].map((same) => ({
     same,
     tasks: sumTasks(same),
   }));

@@ -21,7 +21,6 @@ import type { ContainerRun } from '../../../model/task.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { pause, type Timer, waitAtMost } from '../../../shared/clock.js';
-import { defer } from '../../../shared/deferred.js';
 import type { ResourceSample } from '../../resources/cgroups.js';
 import type { CommandOutput, RunningCommand } from '../command.js';
 import {
@@ -79,7 +78,7 @@ const OUTCOME_COMES_FIRST: readonly StopReason[] = ['timeout', 'deadline', 'pree
 
 /** The constructor starts the attempt, and `done` resolves with its outcome. */
 export class ContainerAttempt implements RunningAttempt {
-  readonly #done = defer<ExecutionOutcome>();
+  readonly #done = Promise.withResolvers<ExecutionOutcome>();
   readonly done = this.#done.promise;
   readonly #assignment: Assignment;
   readonly #run: ContainerRun;

@@ -14,7 +14,6 @@ import type { ProgramOptions } from '../../../model/task.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
-import { defer } from '../../../shared/deferred.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
 import type { ResourceSample } from '../../resources/cgroups.js';
 import { readProcessKey } from '../../resources/processes.js';
@@ -75,7 +74,7 @@ interface AttemptContext extends AttemptPlan {
 }
 
 export class ExecAttempt implements RunningAttempt, ProgramEvents {
-  readonly #done = defer<ExecutionOutcome>();
+  readonly #done = Promise.withResolvers<ExecutionOutcome>();
   readonly done = this.#done.promise;
   readonly #context: AttemptContext;
   /** null before the start and after the end. */

@@ -32,7 +32,6 @@ import {
 } from '../../../protocol/handlers.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../shared/clock.js';
-import { defer } from '../../../shared/deferred.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { Decoder } from '../../../shared/payload.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
@@ -104,7 +103,7 @@ export interface AttemptOptions {
 
 /** PERF: this class is on the hot path, so it creates its timer and AbortController lazily. */
 export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
-  readonly #done = defer<ExecutionOutcome>();
+  readonly #done = Promise.withResolvers<ExecutionOutcome>();
   readonly done = this.#done.promise;
   onIdleChanged: CodeOwner['onIdleChanged'];
   readonly assignment: Assignment;

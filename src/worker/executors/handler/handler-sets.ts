@@ -1,5 +1,4 @@
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { defer } from '../../../shared/deferred.js';
 import type { Executor, Reservation } from '../executor.js';
 import type { HandlerInfo } from './describe.js';
 
@@ -46,7 +45,7 @@ export class HandlerSets implements Executor {
     const reservation = set?.executor.reserve?.(assignment);
     if (!set || !reservation) return null;
 
-    const released = defer();
+    const released = Promise.withResolvers<void>();
     set.running.set(epoch, released.promise);
 
     return {

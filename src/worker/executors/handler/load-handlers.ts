@@ -30,7 +30,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
 function formatHint(error: unknown, module: URL): string {
   const { code, message } = error as { readonly code?: string; readonly message?: string };
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))
-    return `. Node.js ${process.versions.node} cannot run TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
+    return '. Node.js cannot load this kind of TypeScript file: compile the file, and name the .js';
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION')
     return '. A program with handlers in another language must be executable (chmod +x)';
 

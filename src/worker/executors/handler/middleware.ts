@@ -6,7 +6,6 @@ import type {
   Handlers,
   OutputOf,
 } from '../../../protocol/handlers.js';
-import { defer } from '../../../shared/deferred.js';
 import { checkHandlers } from './describe.js';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
@@ -155,7 +154,7 @@ function wrapOnce(middleware: Middleware, inner: Handler): Handler {
     let latest: { readonly result: Promise<never>; hasFailed: boolean } | undefined;
 
     const next = (added?: object, follower?: RunFollower) => {
-      const { promise: result, resolve, reject } = defer<never>();
+      const { promise: result, resolve, reject } = Promise.withResolvers<never>();
       const call = { result, hasFailed: false };
       latest = call;
       const fail = (error: unknown): void => {

@@ -8,7 +8,6 @@ import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/tasks/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
-import { defer } from '../../../shared/deferred.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
 import { randomString, systemRandom } from '../../../shared/random.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
@@ -162,7 +161,7 @@ export class HandlerThreads implements Executor {
     // This is null while the reservation waits, and again after its release.
     let granted: HandlerThread | Error | null = null;
     let timer: Timer | null = null;
-    const { promise: ready, resolve } = defer<string | null>();
+    const { promise: ready, resolve } = Promise.withResolvers<string | null>();
 
     const stopWaiting = (): void => {
       this.#waiting.delete(grant);
@@ -312,7 +311,7 @@ interface ThreadListener {
 }
 
 class HandlerThread {
-  readonly #load = defer<HandlerInfo>();
+  readonly #load = Promise.withResolvers<HandlerInfo>();
   readonly handlers = this.#load.promise;
   phase: 'loading' | 'ready' | 'ending' = 'loading';
   /** An attempt has this thread, from before its start until after its end. */
@@ -469,7 +468,7 @@ class HandlerThread {
 class ThreadAttempt implements RunningAttempt {
   readonly assignment: Assignment;
   readonly hooks: ExecutorHooks;
-  readonly #done = defer<ExecutionOutcome>();
+  readonly #done = Promise.withResolvers<ExecutionOutcome>();
   readonly done = this.#done.promise;
   readonly #thread: HandlerThread;
   readonly #grace: GracePeriod;

@@ -6,7 +6,6 @@ import { createHttpTransport } from '../../../../src/client/transport/http-call.
 import { QuorateClient, Worker } from '../../../../src/index.js';
 import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.js';
 import { withSystemCa } from '../../../../src/protocol/token.js';
-import { defer } from '../../../../src/shared/deferred.js';
 import type { Logger } from '../../../../src/shared/logger.js';
 import { openDialer } from '../../../../src/worker/connection/websocket.js';
 import { temporary } from '../../../support/e2e/cluster.js';
@@ -34,7 +33,7 @@ async function setUp(t: Test, { isProxied = false, isUpgrading = false }) {
 
   const dataDir = temporary(t);
   const warnings: string[] = [];
-  const gate = defer<null>();
+  const gate = Promise.withResolvers<null>();
   const logger: Logger = { log: (_, text) => void warnings.push(text), child: () => logger };
 
   return {

@@ -16,7 +16,6 @@ import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
 import type { InstanceOptions } from '../../../../model/service.js';
 import type { ApplicationHosts } from '../../../../model/services/addresses.js';
 import type { ContainerRun } from '../../../../model/task.js';
-import { groupBy } from '../../../../model/util/multimap.js';
 import type { Logger } from '../../../../shared/logger.js';
 import { createSerialQueue } from '../../../../shared/serial-queue.js';
 import type { ContainerSummary } from '../api-types.js';
@@ -326,7 +325,7 @@ export class ApplicationNetworks {
       },
     );
 
-    return [...groupBy(entries, ({ name }) => name)].flatMap(([name, instances]) => {
+    return [...Map.groupBy(entries, ({ name }) => name)].flatMap(([name, instances]) => {
       if (!this.#shouldOverrideDns(reader, instances)) return [];
       return instances.flatMap(({ host }) => (host === null ? [] : { name, host }));
     });

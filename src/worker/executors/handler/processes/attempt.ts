@@ -1,7 +1,6 @@
 import type { Handlers } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
-import { defer } from '../../../../shared/deferred.js';
 import type { Logger } from '../../../../shared/logger.js';
 import { decodeToValues } from '../../../../shared/payload.js';
 import { readProperty } from '../../describe-thrown.js';
@@ -57,7 +56,7 @@ export function createStart(call: ProcessCall, proxies: Handlers, clock: Clock):
  * the proxy has its outcome, and the process has stopped working on the attempt's call (call.ts).
  */
 class ProcessAttempt implements RunningAttempt, CallMember {
-  readonly #done = defer<ExecutionOutcome>();
+  readonly #done = Promise.withResolvers<ExecutionOutcome>();
   readonly done = this.#done.promise;
   readonly assignment: Assignment;
   readonly #call: ProcessCall;

@@ -14,7 +14,6 @@
  */
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
-import { defer } from '../../../../shared/deferred.js';
 import type { Executor, Reservation } from '../../executor.js';
 import { batched } from '../batches/batched.js';
 import { type Batch, type BatchLimits, Collector } from '../batches/collector.js';
@@ -68,7 +67,7 @@ export class ProcessBatches {
   }
 
   reserve(assignment: Assignment): Reservation {
-    const { promise: ready, resolve: onReady } = defer<string | null>();
+    const { promise: ready, resolve: onReady } = Promise.withResolvers<string | null>();
     const item: Item = { onReady, start: null };
     const start: Executor['start'] = (...values) => (item.start as Executor['start'])(...values);
 

@@ -7,7 +7,6 @@ import { isLinux } from '../../../../../system/platform.js';
 import type { Handler } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.js';
-import { defer } from '../../../../shared/deferred.js';
 import type { Isolation, ProcessLauncher } from '../../exec/launcher.js';
 import { ProcessGroup } from '../../exec/process-group.js';
 import { ProcessReaper } from '../../exec/reaper.js';
@@ -72,7 +71,7 @@ interface Usage {
  * of each handler as the ready processes have slots (docs/decisions/tasks.md#the-worker).
  */
 export class ProcessPool implements Executor {
-  readonly #load = defer<HandlerInfo>();
+  readonly #load = Promise.withResolvers<HandlerInfo>();
   /** Resolves when the first process is ready. Rejects if one fails before that. */
   readonly handlers = this.#load.promise;
   readonly #options: PoolOptions;
@@ -134,7 +133,7 @@ export class ProcessPool implements Executor {
   #reserveProcess(): ProcessReservation {
     let granted: HandlerProcess | null = null;
     let hasStarted = false;
-    const { promise: ready, resolve } = defer<string | null>();
+    const { promise: ready, resolve } = Promise.withResolvers<string | null>();
     const grant = (process: HandlerProcess | null): void => {
       this.#waiting.delete(grant);
       granted = process;

@@ -10,7 +10,6 @@ import type { SerializedValue } from '../../../../model/tasks/payload.js';
 import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
-import { defer } from '../../../../shared/deferred.js';
 import { type Decoder, encodeValue } from '../../../../shared/payload.js';
 import { readProperty } from '../../describe-thrown.js';
 import { codedError, NonRetryableError, type StoppedError } from '../../errors.js';
@@ -170,7 +169,7 @@ export const describeEnd = (end: RunEnd): string =>
 
 /** Creates the promise that a call returns to the handler, and lets limiter-waits.ts observe it. */
 export function createAnswer(): Pick<Call, 'answer' | 'resolve' | 'reject'> {
-  const { promise: answer, resolve, reject } = defer<unknown>();
+  const { promise: answer, resolve, reject } = Promise.withResolvers<unknown>();
   if (followsBackoff()) markDelayed(answer);
 
   const observe = (settle: Call['resolve']) => (value: unknown) => {

@@ -9,7 +9,6 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { withMiddleware } from '../../../../../src/index.js';
 import type { Handler, HandlerContext, StepContext } from '../../../../../src/protocol/handlers.js';
-import { defer } from '../../../../../src/shared/deferred.js';
 import {
   type CodeOwner,
   getCurrentOwner,
@@ -126,7 +125,7 @@ t.test('code that uses a signal during the wait finds it aborted', async (t) => 
 });
 
 t.test('a cancel aborts a signal that a step has stored before the wait', async (t) => {
-  const started = defer<void>();
+  const started = Promise.withResolvers<void>();
   const signals: AbortSignal[] = [];
   const { task, counts } = await suspend({
     before: ({ step }) => step('open', ({ signal }) => void signals.push(signal)),
@@ -220,7 +219,7 @@ t.test('a run is replayed if anything has happened to it since its suspension', 
     'an uncaught error': (_, owner) => owner.onUncaughtError(new Error('late')),
   };
   for (const [name, happen] of Object.entries(events)) {
-    const later = defer<void>();
+    const later = Promise.withResolvers<void>();
     const before: Part = (context) =>
       void later.promise.then(() => happen(context, getCurrentOwner() as CodeOwner));
     const { task, counts } = await suspend({ before });
@@ -295,7 +294,7 @@ t.test('an uncaught error outside the steps fails the attempt that continues', a
 });
 
 t.test('a step that times out first in its attempt loses a try', async (t) => {
-  const started = defer<void>();
+  const started = Promise.withResolvers<void>();
   const { task } = await suspend({
     after: ({ step }) =>
       step('hangs', ({ signal }) => {
@@ -333,7 +332,7 @@ t.test('a continued run learns that its worker closes, and throws nothing then',
 
 t.test('a refused step of a continued run rejects only when that run has ended', async (t) => {
   const events: string[] = [];
-  const started = defer<void>();
+  const started = Promise.withResolvers<void>();
   const { task, counts } = await suspend({
     async after({ step }) {
       void step('slow', async () => {

@@ -34,8 +34,6 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
   });
 
   const typed = load('c.ts', 'export default { now: (input: string) => input };\n');
-  const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
-  const canRunTypeScript = major > 22 || (major === 22 && minor >= 18);
-  if (canRunTypeScript) t.match(await typed, { now: Function });
-  else await t.rejects(typed, { message: /Node\.js \S+ cannot run TypeScript: compile the file/ });
+  t.match(await typed, { now: Function });
+  await t.rejects(load('d.tsx', 'export default {};\n'), { message: /compile the file, and name/ });
 });

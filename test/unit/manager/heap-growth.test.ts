@@ -53,7 +53,6 @@ t.test("the user's flags win", async (t) => {
 });
 
 t.test('every supported release gets the flags, and an unknown one gets none', async (t) => {
-  // `NODES` lists the releases of Node.js that are tested.
-  t.equal(NEWEST_RELEASE, NODES.at(-1));
+  t.equal(NEWEST_RELEASE, NODE_RELEASE);
   t.same(createFlagChooser('', NEWEST_RELEASE + 1)(heap()), []);
 });

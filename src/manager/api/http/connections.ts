@@ -120,7 +120,7 @@ export class Connections {
   }
 
   /**
-   * Works around a bug in Node.js 20.20. If a request arrives before Node.js has noticed that the
+   * Works around a bug in Node.js. If a request arrives before Node.js has noticed that the
    * previous response was sent, Node.js treats the request as pipelined, and pauses its parser
    * until `drain`. TLS still delivers the records that it has already read, so a valid body fails
    * to parse.

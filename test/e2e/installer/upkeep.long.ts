@@ -7,7 +7,7 @@
  * computer. `machine.run` runs a script as root, and rejects if the script fails.
  */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../support/exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
@@ -91,6 +91,23 @@ await runInBed(async (bed) => {
       'install -D /dev/null /opt/quorate/current/node_modules/quorate/dist/__pycache__/a.pyc',
     );
     t.match(await apply(), { code: 0, stdout: containing('nothing to change'), restarted: [] });
+  });
+
+  await t.test('a machine without libatomic stops an update of Node.js', async (t) => {
+    // One more byte makes it another runtime.
+    copyFileSync(process.execPath, home('other-node'));
+    appendFileSync(home('other-node'), '\0');
+    file['node'] = './other-node';
+    await w1.run('cd /usr/lib/*-linux-gnu; mkdir hidden; mv libatomic* hidden');
+
+    t.match(await apply(), {
+      code: 1,
+      stderr: /w1 could not run Node\.js.*install libatomic1/s,
+      restarted: [],
+    });
+
+    await w1.run('cd /usr/lib/*-linux-gnu; mv hidden/* .');
+    delete file['node'];
   });
 
   await t.test('a colleague logs in with a file that differs, and without a package', async (t) => {

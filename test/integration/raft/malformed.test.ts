@@ -4,7 +4,7 @@
  * A `Solo` is one Raft core, server 1 of three, whose peers and disk the test plays.
  */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   DEFAULT_OPTIONS,
   encodeConfiguration,
@@ -141,7 +141,7 @@ for (const type of MESSAGE_TYPES) {
   });
 }
 
-t.test('any value in place of a message or one of its fields gives an outcome code', (t) => {
+t.test('any value in place of a message or one of its fields gives an outcome code', async (t) => {
   const anything = fc.anything({
     withBigInt: true,
     withNullPrototype: true,
@@ -150,7 +150,7 @@ t.test('any value in place of a message or one of its fields gives an outcome co
   });
   const solos = ROLES.map((createSolo) => createSolo());
 
-  fc.assert(
+  await fc.assert(
     fc.property(anything, (message) => solos.every((solo) => isIgnored(solo, message))),
     { numRuns: 500 },
   );
@@ -160,7 +160,7 @@ t.test('any value in place of a message or one of its fields gives an outcome co
     fc.constantFrom(...MESSAGE_TYPES),
     fc.dictionary(fc.constantFrom('from', 'to', 'term', ...fields), anything),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(message, ([type, wrong]) => {
       const changed = { ...sample(type), ...wrong } as unknown as Message;
       return ROLES.every((createSolo) => {
@@ -171,12 +171,11 @@ t.test('any value in place of a message or one of its fields gives an outcome co
     { numRuns: 500 },
   );
   t.pass('none throws');
-  t.end();
 });
 
 t.test(
   'well-formed but contradictory messages give outcome codes, and the core keeps running',
-  (t) => {
+  async (t) => {
     const small = fc.integer({ min: 0, max: 4 });
     const configuration = fc.constantFrom(
       configurationOf(1, 2, 3),
@@ -227,7 +226,7 @@ t.test(
           .map((other) => ({ to: 1, ...fields, ...other })),
       );
 
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.constantFrom(...ROLES),
         fc.array(message, { maxLength: 12 }),
@@ -242,7 +241,6 @@ t.test(
       { numRuns: 2000 },
     );
     t.pass('none throws');
-    t.end();
   },
 );
 

@@ -1,6 +1,6 @@
 /** On every path, a generated value either arrives equal or is refused. */
 import { inspect, isDeepStrictEqual } from 'node:util';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { HandlerContext } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t from '../../support/exact-tap.js';
@@ -54,8 +54,8 @@ function nest(leaves: fc.Arbitrary<unknown>[], hasCollections: boolean): fc.Arbi
 }
 
 const sample = (values: fc.Arbitrary<unknown>) => fc.sample(values, { seed: 1, numRuns: 40 });
-const JSON_VALUES = sample(nest(JSON_LEAVES, false));
-const OTHER_VALUES = sample(
+const JSON_VALUES = await sample(nest(JSON_LEAVES, false));
+const OTHER_VALUES = await sample(
   nest([...JSON_LEAVES, ...BUILT_IN_LEAVES, fc.constant(new Money())], true),
 );
 
@@ -154,6 +154,6 @@ for (const [name, path] of Object.entries(PATHS))
 
 t.test('step: every built-in value arrives, also through a second step and a replay', async (t) => {
   const values = nest([...JSON_LEAVES, ...BUILT_IN_LEAVES, ...STEP_LEAVES], true);
-  for (const value of fc.sample(values, { seed: 1, numRuns: 200 }))
+  for (const value of await fc.sample(values, { seed: 1, numRuns: 200 }))
     t.equal(await send(value, () => run('step')), 'equal');
 });

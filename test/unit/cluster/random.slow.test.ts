@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
@@ -482,7 +482,7 @@ function run(turns: readonly Turn[]): void {
 
 t.test('random histories keep every guarantee, with and without restarts', async (t) => {
   const [numRuns, minTimes] = [200, 20];
-  fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), {
+  await fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), {
     seed: 20_240_611,
     numRuns,
   });
@@ -658,7 +658,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
   );
 
   let outcomes = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.array(command, { maxLength: 4 }), number), {
         maxLength: 20,

@@ -1,6 +1,6 @@
 /** The codec for disk and network: values round-trip, and any other input gives a DecodeError. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type Configuration,
   DecodeError,
@@ -129,8 +129,8 @@ const appendOf = (entries: Entry[]): Message => ({
   entries,
 });
 
-t.test('messages round-trip', (t) => {
-  fc.assert(
+t.test('messages round-trip', async (t) => {
+  await fc.assert(
     fc.property(message, (value) => {
       const bytes = concat(encodeMessage(value));
       return isSame(decodeMessage(bytes), value);
@@ -138,27 +138,25 @@ t.test('messages round-trip', (t) => {
     RUNS,
   );
   t.pass('1500 messages');
-  t.end();
 });
 
-t.test('entries and configurations round-trip', (t) => {
-  fc.assert(
+t.test('entries and configurations round-trip', async (t) => {
+  await fc.assert(
     fc.property(anyEntry, (value) => isSame(decodeEntry(encodeEntry(value)), value)),
     RUNS,
   );
-  fc.assert(
+  await fc.assert(
     fc.property(configuration, (value) =>
       isSame(decodeConfiguration(encodeConfiguration(value)), value),
     ),
     RUNS,
   );
   t.pass('3000 values');
-  t.end();
 });
 
 t.test(
   'random, truncated, extended or bit-flipped input gives a DecodeError with a code, or a message that encodes to the same bytes',
-  (t) => {
+  async (t) => {
     const codes = new Set<string>();
     const isRejectedOrCanonical = (bytes: Uint8Array): boolean => {
       try {
@@ -170,10 +168,10 @@ t.test(
       }
     };
 
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), isRejectedOrCanonical), RUNS);
+    await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), isRejectedOrCanonical), RUNS);
 
     // A valid message with one flipped bit.
-    fc.assert(
+    await fc.assert(
       fc.property(message, fc.nat(), fc.integer({ min: 0, max: 7 }), (value, place, bit) => {
         const bytes = concat(encodeMessage(value));
         bytes[place % bytes.length] = (bytes[place % bytes.length] as number) ^ (1 << bit);
@@ -183,7 +181,7 @@ t.test(
     );
 
     // A valid message that is cut short, or has one byte too many.
-    fc.assert(
+    await fc.assert(
       fc.property(message, fc.nat(), (value, cut) => {
         const bytes = concat(encodeMessage(value));
         return (
@@ -201,7 +199,7 @@ t.test(
     );
 
     // The other two decoders also throw nothing but DecodeError.
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
         for (const decode of [decodeEntry, decodeConfiguration]) {
           try {
@@ -214,7 +212,6 @@ t.test(
       }),
       RUNS,
     );
-    t.end();
   },
 );
 

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Requirements } from '../../../src/cluster/state/entries.js';
 import {
@@ -347,14 +347,14 @@ function toZoneConstraints(zone: string): Constraint[] {
 
 t.test('the plan equals that of a naive scheduler, and all its pairs are accepted', async (t) => {
   let placed = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(
       // The kinds of task, the kind of each task, the nodes, the size of a plan, and dice rolls.
       fc.array(anyTask, { minLength: 1, maxLength: 30, size: 'max' }),
       fc.array(fc.nat(1000), { maxLength: 90, size: 'max' }),
       fc.array(anyNode, { maxLength: 9, size: 'max' }),
       fc.constantFrom(1, 5, 1000),
-      fc.infiniteStream(fc.nat(3)),
+      fc.iterator(fc.nat(3), { minLength: Number.POSITIVE_INFINITY }),
       (kinds, picks, nodes, maxPairs, chance) => {
         const tasks = picks.map((pick) => kinds[pick % kinds.length] as (typeof kinds)[number]);
         const { state, apply } = bare();
@@ -416,7 +416,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
 t.test('explain and plan use the same rules', async (t) => {
   const codes = new Set<string>();
   const nothing = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
-  fc.assert(
+  await fc.assert(
     fc.property(
       anyTask,
       fc.oneof(

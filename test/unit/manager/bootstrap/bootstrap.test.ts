@@ -6,7 +6,7 @@
  * `bootstrap` a new cluster, or to `follow`: to record on its disk which peer is the
  * `bootstrapper`.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type BootstrapDecision,
   decideBootstrap,
@@ -134,7 +134,7 @@ t.test(
       what: fc.constantFrom('probe', 'probe', 'probe', 'stop', 'start', 'wipe'),
     });
 
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(operation, { maxLength: 120 }), (operations) => {
         const disks = NAMES.map((name) => ({
           name,

@@ -1,6 +1,6 @@
 /** The parts of a link between managers: frames, write batching and endpoints. */
 import { connect, createServer } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { PeerConnection } from '../../../../src/manager/peers/connection.js';
 import { FrameReader, type FrameType, PREAMBLE } from '../../../../src/manager/peers/frames.js';
 import { parseEndpoint } from '../../../../src/shared/endpoint.js';
@@ -34,7 +34,7 @@ const read = (
 };
 
 t.test('frames: any chunking gives the same frames', async (t) => {
-  fc.assert(
+  await fc.assert(
     fc.property(frames, fc.array(fc.nat(2000)), (sent, cuts) => {
       const bytes = Buffer.concat([
         PREAMBLE,
@@ -65,7 +65,7 @@ t.test('frames: any chunking gives the same frames', async (t) => {
 });
 
 t.test('frames: nothing is delivered from a damaged byte on', async (t) => {
-  fc.assert(
+  await fc.assert(
     fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, where, flip) => {
       const bytes = Buffer.concat([
         PREAMBLE,

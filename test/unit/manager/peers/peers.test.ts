@@ -14,7 +14,7 @@ import { connect, createServer, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { encodeMessage } from '../../../../raft/codec.js';
 import { logIndex, type ServerId, serverId, term } from '../../../../raft/ids.js';
 import type { Message } from '../../../../raft/message.js';
@@ -283,7 +283,7 @@ t.test('random bytes on the peer port do no harm', async (t) => {
   const garbage = fc.uint8Array({ minLength: 1, maxLength: 400 });
 
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.oneof(
         garbage,
         garbage.map((tail) => Buffer.concat([PREAMBLE, tail])),

@@ -1,6 +1,6 @@
 /** JSON numbers that a double cannot hold pass through parsing and printing unchanged. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   parseDocument,
   parsePayload,
@@ -51,7 +51,7 @@ t.test('only numbers that a double cannot hold get a special type', async (t) =>
 });
 
 t.test('any integer survives between any JSON values', async (t) => {
-  fc.assert(
+  await fc.assert(
     fc.property(fc.json(), fc.bigInt(), (json, integer) => {
       const text = `[${json},${integer},${json}]`;
       return [undefined, toBigInt].every(
@@ -68,7 +68,7 @@ t.test('digits in strings neither hide a large number nor become one', async (t)
   const space = fc.string({ unit: fc.constantFrom(...' \n\r\t'), maxLength: 2 });
   const number = fc.constantFrom(LARGE, `-${LARGE}`, '0.1234567890123456789', '1e-999');
 
-  fc.assert(
+  await fc.assert(
     fc.property(text, space, number, (string, gap, digits) => {
       const [quoted, spaced] = [JSON.stringify(string), `${gap}${digits}${gap}`];
       const shapes = [

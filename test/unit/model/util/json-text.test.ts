@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { compactJson, readFieldText } from '../../../../src/model/util/json-text.js';
 import t from '../../../support/exact-tap.js';
 
@@ -10,7 +10,7 @@ t.test('a field keeps its keys and numbers, and its strings get one spelling', a
 
 t.test('any field is found between any other fields', async (t) => {
   const json = fc.jsonValue();
-  fc.assert(
+  await fc.assert(
     fc.property(json, json, json, fc.nat(2), (before, value, after, indent) => {
       const text = readFieldText(JSON.stringify({ before, value, after }, null, indent), 'value');
       return compactJson(text ?? '') === JSON.stringify(value);

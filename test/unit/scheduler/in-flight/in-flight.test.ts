@@ -6,7 +6,7 @@
  * choose.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.js';
 import type { NodeEntry, TaskEntry } from '../../../../src/cluster/state/state.js';
 import { withLinks } from '../../../../src/manager/tasks/dependencies.js';
@@ -371,10 +371,10 @@ slow.test(
       fc.tuple(fc.nat(4), fc.nat(4), fc.nat(4)),
       fc.array(move, { minLength: 1, maxLength: 30, size: 'max' }),
     ] as const;
-    fc.assert(fc.property(...arbitraries, run({ noisy: false })), { seed: 5, numRuns: 200 });
+    await fc.assert(fc.property(...arbitraries, run({ noisy: false })), { seed: 5, numRuns: 200 });
     t.ok(pairs > 1000, `${pairs} pairs`);
 
-    fc.assert(fc.property(...arbitraries, run({ noisy: true })), { seed: 6, numRuns: 700 });
+    await fc.assert(fc.property(...arbitraries, run({ noisy: true })), { seed: 6, numRuns: 700 });
     t.ok(wrong > 100, `${wrong} wrong predictions`);
   },
 );

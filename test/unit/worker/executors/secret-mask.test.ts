@@ -2,7 +2,7 @@
  * The rules of docs/guides/worker.md#masking-of-secrets, each where it alone decides.
  * secret-mask-places.test.ts checks that the mask is applied to everything that leaves a worker.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { SerializedError } from '../../../../src/model/task.js';
 import { createOutcome } from '../../../../src/worker/executors/executor.js';
 import { WorkerOutput } from '../../../../src/worker/executors/handler/processes/worker-output.js';
@@ -44,7 +44,7 @@ t.test('after each chunk, a stream has passed on all that cannot belong to a sec
     }
     return shown + Buffer.from(stream.end()) === maskByModel(secrets, written, false);
   });
-  t.equal(fc.check(agreesWithModel, { seed: 1, numRuns: 500 }).counterexample, null);
+  await t.resolves(fc.assert(agreesWithModel, { seed: 1, numRuns: 500 }));
 });
 
 t.test('a chunk may end within a character, and other bytes stay as they are', async (t) => {

@@ -9,7 +9,7 @@
  */
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { EncodedPayload } from '../../../../src/model/tasks/payload.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import type { Logger } from '../../../../src/shared/logger.js';
@@ -364,7 +364,7 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
   const mask = new SecretMask(secrets);
   t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');
 
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(
         fc.constantFrom(

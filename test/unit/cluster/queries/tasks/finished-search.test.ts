@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { packMayMatch } from '../../../../../src/cluster/queries/events.js';
 import { FinishedSearch } from '../../../../../src/cluster/queries/tasks/finished-search.js';
 import {
@@ -296,7 +296,7 @@ for (const hasOldRecords of [false, true]) {
     const { sim } = archive;
     const seed = hasOldRecords ? 100 : 200;
     for (const [index, numRuns] of [70, 1, 2, 3, 5, 8, 13].entries())
-      await archive.run(`n${index}`, fc.sample(anyJob, { numRuns, seed: seed + index }));
+      await archive.run(`n${index}`, await fc.sample(anyJob, { numRuns, seed: seed + index }));
     await addWorkflows(archive, [['mail'], ['mail', 'bill']]);
 
     const failed = archive.ids.find((id) => archive.find(id)?.status.state === 'failed');
@@ -305,7 +305,7 @@ for (const hasOldRecords of [false, true]) {
     await sim.wait(sim.leader.replica.flush());
 
     const tasks = archive.ids.flatMap((id) => archive.find(id) ?? []);
-    const listsLikeScan = fc.asyncProperty(
+    const listsLikeScan = fc.property(
       fc.noBias(fc.constantFrom(...tasks).chain((task) => anyFilterFor(archive, task))),
       fc.constantFrom(10, 1000),
       fc.constantFrom('newest', 'oldest'),

@@ -8,7 +8,7 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { findTask } from '../../../../../src/cluster/queries/views.js';
 import { stateBytes } from '../../../../../src/cluster/state/usage.js';
 import type { Command } from '../../../../../src/model/command.js';
@@ -271,7 +271,7 @@ slow.test(
       }
     };
 
-    t.doesNotThrow(() =>
+    await t.resolves(
       fc.assert(
         fc.property(fc.array(operation, { minLength: 10, maxLength: 40, size: 'max' }), run),
         {

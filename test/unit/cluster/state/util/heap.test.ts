@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Heap } from '../../../../../src/cluster/state/util/heap.js';
 import t from '../../../../support/exact-tap.js';
 
@@ -15,7 +15,7 @@ t.test(
       fc.record({ do: fc.constant('remove' as const), at: fc.nat() }),
       fc.record({ do: fc.constant('raiseTop' as const), by: fc.nat(20) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(operation, { maxLength: 60 }), (operations) => {
         const heap = new Heap<Item>(
           (a, b) => a.key < b.key,

@@ -1,6 +1,6 @@
 /** The messages of request validation, and the scan that measures JSON before it is parsed. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Type } from 'typebox';
 import { scanJson } from '../../../../../src/manager/api/http/parse-budget.js';
 import { compileValidator, queryCoercion } from '../../../../../src/manager/api/http/validate.js';
@@ -229,7 +229,7 @@ t.test('a validation error in a report names the item and its field', async (t) 
 });
 
 t.test('every rejection of a random body has an explanation', async (t) => {
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.object({
         key: fc.constantFrom('run', 'type', 'argv', 'name', 'id', 'priority', 'x'),
@@ -281,7 +281,7 @@ t.test('JSON that is nested too deeply is detected without parsing it', async (t
   t.equal(scanJson(Buffer.from('{"a":"[[[[\\"[["}')).depth, 1, 'brackets in strings do not count');
   t.equal(scanJson(Buffer.from('['.repeat(2000))).depth, 2000);
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       t.equal(scanJson(Buffer.from(JSON.stringify(value))).depth, depthOf(value));
     }),

@@ -2,7 +2,7 @@
  * How items are collected into batches, and what each item learns from its call. The items are
  * fakes that note what they are told. integration/sdk/batches.test.ts has whole tasks.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { HandlerContext } from '../../../../../../src/protocol/handlers.js';
 import type {
   BatchContext,
@@ -338,6 +338,6 @@ t.test('a batch is due once: when it is full, after its wait, or in a drain', as
     fc.constant({ type: 'drain' }),
   );
 
-  const samples = fc.sample(fc.array(action, { minLength: 20 }), { seed: 1, numRuns: 150 });
+  const samples = await fc.sample(fc.array(action, { minLength: 20 }), { seed: 1, numRuns: 150 });
   t.same(samples.map(compareWithModel).filter(Boolean), []);
 });

@@ -87,6 +87,8 @@ const REPLACED: Record<string, string> = {
   'node_modules/docker-modem/lib/ssh.js': ABSENT_FUNCTION,
   'node_modules/dockerode/lib/session.js': ABSENT_FUNCTION,
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
+  // dockerode packs only the context of a build with this, which has an older tar-stream of its own.
+  'node_modules/tar-fs/index.js': ABSENT_FUNCTION,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
   // The store for backups always gets its credentials from us, and never from SSO or an instance's
   // role.

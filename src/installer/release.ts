@@ -18,12 +18,12 @@ import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { isDeepStrictEqual, promisify } from 'node:util';
 import { createGzip } from 'node:zlib';
-import tar from 'tar-stream';
 import { isWindows } from '../../system/platform.js';
 import { isOlderRelease } from '../model/util/compare-releases.js';
 import { OLDEST_PEER_VERSION } from '../model/versions.js';
 import { packageRoot } from '../shared/package.js';
 import { flattenPackageName } from '../shared/package-name.js';
+import { type NewEntry, packArchive } from '../shared/tar.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { getCached, hashFile } from './cache.js';
 import { ARCHITECTURES, type Architecture, type ClusterFile } from './cluster-file.js';
@@ -178,19 +178,18 @@ async function packRelease(
     await runNpm('install the dependencies of the package', directory, ['install', '--no-global']);
   }
 
-  const archive = tar.pack();
+  const entries: NewEntry[] = [];
   const add = (name: string, content: Buffer): unknown =>
-    archive.entry({ name, mode: 0o644 }, content);
+    entries.push({ name, mode: 0o644, content });
   // The folder is the same under any name of the package, so that every release's installer finds it.
   for (const [name, content] of files) add(`node_modules/quorate/${name}`, content);
   for (const [target, folder] of placeDependencies(source)) {
     for (const name of listFiles(folder))
       add(`${target}/${name}`, readFileSync(join(folder, name)));
   }
-  archive.finalize();
 
   const path = join(directory, 'release.tar.gz');
-  await pipeline(archive, createGzip(), createWriteStream(path));
+  await pipeline(await packArchive(entries), createGzip(), createWriteStream(path));
   return path;
 }
 

@@ -1,10 +1,9 @@
 import { createReadStream, createWriteStream } from 'node:fs';
 import { join } from 'node:path';
-import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { createGunzip, createGzip } from 'node:zlib';
-import tar from 'tar-stream';
+import { type Header, readEntries } from '../shared/tar.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { print } from '../terminal/output.js';
 import { getCached, hashFile } from './cache.js';
@@ -107,28 +106,25 @@ const readStart = (path: string): Promise<Buffer> => buffer(createReadStream(pat
 const isGzip = async (path: string): Promise<boolean> =>
   (await readStart(path)).toString('hex', 0, 2) === GZIP_MAGIC;
 
-/** Calls `read` for each file in a .tar.gz. `read` must consume the content. */
+/** Calls `read` for each file in a .tar.gz. `read` does not have to consume the content. */
 export async function readArchive(
   path: string,
-  read: (header: tar.Headers, content: Readable) => Promise<unknown>,
+  read: (header: Header, content: AsyncIterable<Uint8Array>) => Promise<unknown>,
 ): Promise<void> {
-  const extract = tar.extract().on('entry', (header, content, next) => {
-    if (header.type === 'file')
-      read(header, content).then(
-        () => next(),
-        (error) => extract.destroy(error),
-      );
-    else content.resume().on('end', next);
-  });
-  await pipeline(createReadStream(path), createGunzip(), extract);
+  const archive = createGunzip();
+  // A failure destroys `archive`, and the loop below throws it.
+  pipeline(createReadStream(path), archive).catch(() => {});
+
+  for await (const { header, content } of readEntries(archive))
+    if (header.type === 'file') await read(header, content);
 }
 
 async function extractNode(archive: string, target: string): Promise<string> {
   let isFound = false;
-  await readArchive(archive, ({ name }, content) => {
-    if (!/^[^/]+\/bin\/node$/.test(name)) return buffer(content);
+  await readArchive(archive, async ({ name }, content) => {
+    if (!/^[^/]+\/bin\/node$/.test(name)) return;
     isFound = true;
-    return pipeline(content, createWriteStream(target));
+    await pipeline(content, createWriteStream(target));
   }).catch((error: Error) => {
     throw invalidConfig(`node: ${archive} cannot be unpacked (${error.message})`);
   });

@@ -16,12 +16,12 @@ import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { gunzipSync, gzipSync } from 'node:zlib';
-import tar from 'tar-stream';
 import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
 import { type Machine, parseClusterFile } from '../../../src/installer/cluster-file.js';
 import { openRelease, placeDependencies } from '../../../src/installer/release.js';
 import { openRuntime, PINNED_NODE } from '../../../src/installer/runtime.js';
 import { formatSettings, listChangedSettings } from '../../../src/installer/settings.js';
+import { packArchive } from '../../../src/shared/tar.js';
 import t from '../../support/exact-tap.js';
 import { containing } from '../../support/pattern.js';
 
@@ -43,10 +43,8 @@ function useFolder(test: { teardown(end: () => void): void }): string {
 }
 
 async function toArchive(files: Record<string, string | Buffer>): Promise<Buffer> {
-  const archive = tar.pack();
-  for (const [name, content] of Object.entries(files)) archive.entry({ name }, content);
-  archive.finalize();
-  return gzipSync(await buffer(archive));
+  const entries = Object.entries(files).map(([name, content]) => ({ name, content }));
+  return gzipSync(await buffer(await packArchive(entries)));
 }
 
 t.test(

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
-import type { Headers, Pack } from 'tar-stream';
+import { type NewEntry, packArchive, readEntries } from '../../../shared/tar.js';
 import type { ResolvedFile } from '../../resources/attempt-resources.js';
 import { RESULTS_FILE } from '../results.js';
 import {
@@ -55,23 +55,18 @@ export async function putJobFiles(
   id: string,
   results: FileHandle | null,
 ): Promise<void> {
-  const { default: tar } = await import('tar-stream');
-  const archive = tar.pack();
-  archive.entry({ name: VALUE_FILE, mode: 0o666 }, '');
-
-  if (results === null) {
-    archive.finalize();
-  } else {
+  const entries: NewEntry[] = [{ name: VALUE_FILE, mode: 0o666 }];
+  if (results !== null) {
     const { size } = await results.stat();
-    const entry = archive.entry({ name: RESULTS_FILE, size, mode: 0o444 }, () =>
-      archive.finalize(),
-    );
-    const content = results.createReadStream({ start: 0, autoClose: false });
-    // The archive ends with an error if the file cannot be read, and so does the request.
-    content.on('error', (error) => archive.destroy(error)).pipe(entry);
+    // The caller closes the file. Destroying the stream would close it too, despite `autoClose`.
+    const content = results
+      .createReadStream({ start: 0, autoClose: false })
+      .iterator({ destroyOnReturn: false });
+    entries.push({ name: RESULTS_FILE, size, mode: 0o444, content });
   }
 
-  await docker.extract(id, archive);
+  // The archive ends with an error if the file cannot be read, and so does the request.
+  await docker.extract(id, await packArchive(entries));
 }
 
 /** The ids with which a created container will run. Throws the engine's errors. */
@@ -111,17 +106,14 @@ export async function fetchValueFile(
   id: string,
   path = `/${VALUE_FILE}`,
 ): Promise<ValueFile> {
-  const { default: tar } = await import('tar-stream');
-  const readFirstEntry = (archive: Readable) =>
-    new Promise<ValueFile>((resolve, reject) => {
-      if (isIrregular(archive)) return resolve(NOT_REGULAR);
-      const entries = tar.extract().on('entry', ({ type, size = 0 }, content) => {
-        const problem = type === 'file' ? checkValueSize(size) : NOT_REGULAR;
-        resolve(problem ?? buffer(content));
-      });
-      entries.on('error', reject).on('finish', () => reject(new Error(`it sent no ${path}`)));
-      archive.on('error', (error) => entries.destroy(error)).pipe(entries);
-    });
+  const readFirstEntry = async (archive: Readable): Promise<ValueFile> => {
+    if (isIrregular(archive)) return NOT_REGULAR;
+    for await (const { header, content } of readEntries(archive)) {
+      const problem = header.type === 'file' ? checkValueSize(header.size) : NOT_REGULAR;
+      return problem ?? (await buffer(content));
+    }
+    throw new Error(`it sent no ${path}`);
+  };
 
   return (await docker.readArchive(id, path, readFirstEntry)) ?? NO_VALUE;
 }
@@ -140,14 +132,3 @@ export function getPathStat(archive: Readable): { mode?: number; linkTarget?: st
 
 const isIrregular = (archive: Readable): boolean =>
   ((getPathStat(archive).mode ?? 0) & MODE_TYPE) !== 0;
-
-type Entry = Headers & { readonly content?: string };
-
-/** Returns a finished tar archive. An entry without `content` is empty. */
-export async function packArchive(entries: readonly Entry[]): Promise<Pack> {
-  const { default: tar } = await import('tar-stream');
-  const archive = tar.pack();
-  for (const { content = '', ...header } of entries) archive.entry(header, content);
-  archive.finalize();
-  return archive;
-}

@@ -6,6 +6,7 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { machine, release } from 'node:os';
 import { posix } from 'node:path';
+import { readEntries } from '../../../../shared/tar.js';
 import type { DockerClient } from '../client.js';
 
 /** Enough bytes to contain a script's `#!` line, or the name of a binary's dynamic loader. */
@@ -97,30 +98,24 @@ async function readHead(
 }
 
 /** The target of a link, the first bytes of an executable, or null for any other path. */
-export async function readEntry(docker: DockerClient, id: string, path: string) {
-  const { default: tar } = await import('tar-stream');
-  return docker.readArchive(
-    id,
-    path,
-    (archive) =>
-      new Promise<string | Buffer | null>((resolve, reject) => {
-        const entries = tar.extract().on('entry', ({ type, mode = 0, linkname }, content) => {
-          content.on('error', reject);
-          if (type === 'symlink') return resolve(linkname ?? '');
-          const isExecutable = type !== 'directory' && (mode & 0o111) !== 0;
-          if (!isExecutable) return resolve(null);
+export function readEntry(docker: DockerClient, id: string, path: string) {
+  return docker.readArchive(id, path, async (archive) => {
+    for await (const { header, content } of readEntries(archive)) {
+      if (header.type === 'symlink') return header.linkname ?? '';
+      const isExecutable = header.type !== 'directory' && (header.mode & 0o111) !== 0;
+      return isExecutable ? await takeHead(content) : null;
+    }
+    return null;
+  });
+}
 
-          let head = Buffer.alloc(0);
-          content.on('end', () => resolve(head));
-          content.on('data', (chunk) => {
-            head = Buffer.concat([head, chunk as Buffer]).subarray(0, HEAD_BYTES);
-            if (head.length === HEAD_BYTES) resolve(head);
-          });
-        });
-        entries.on('error', reject).on('finish', () => resolve(null));
-        archive.on('error', reject).pipe(entries);
-      }),
-  );
+async function takeHead(content: AsyncIterable<Uint8Array>): Promise<Buffer> {
+  let head = Buffer.alloc(0);
+  for await (const chunk of content) {
+    head = Buffer.concat([head, chunk]);
+    if (head.length >= HEAD_BYTES) break;
+  }
+  return head.subarray(0, HEAD_BYTES);
 }
 
 const isLittleEndianElf = (head: Buffer): boolean =>

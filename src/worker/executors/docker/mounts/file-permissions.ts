@@ -4,9 +4,10 @@
  */
 import { basename, dirname } from 'node:path';
 import type { Mount } from '../../../../model/task.js';
+import { packArchive } from '../../../../shared/tar.js';
 import type { ResolvedFile } from '../../../resources/attempt-resources.js';
 import type { DockerClient } from '../client.js';
-import { lookUpOwner, packArchive } from '../results-archive.js';
+import { lookUpOwner } from '../results-archive.js';
 import { HELPER_TARGET, type Owner } from './image-files.js';
 import type { VolumeFile } from './volume-files.js';
 

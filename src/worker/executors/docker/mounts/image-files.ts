@@ -2,8 +2,8 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
-import type { Pack } from 'tar-stream';
 import type { Mount } from '../../../../model/task.js';
+import { type ArchiveWriter, createArchive, readEntries } from '../../../../shared/tar.js';
 import type { DockerClient } from '../client.js';
 import { findUser } from '../results-archive.js';
 import { readDirectory, type Visitor } from './read-directory.js';
@@ -56,7 +56,7 @@ export async function copyImageFiles(
   keepsOwners: boolean,
   beforeCopy: () => Promise<void>,
 ): Promise<CopyResult> {
-  const { default: tar } = await import('tar-stream');
+  const archive = await createArchive();
   const volume = { ...mount, target: HELPER_TARGET };
   const prefix = posix.relative(mount.target, path);
   const ended = new AbortController();
@@ -74,15 +74,15 @@ export async function copyImageFiles(
     signal.throwIfAborted();
     signal.addEventListener('abort', abort);
 
-    const archive = tar.pack();
     const repacker = new Repacker(archive, { prefix, user, keepsOwners, beforeCopy });
     await Promise.all([
-      docker.extractUntil(writer, archive, HELPER_TARGET, ended.signal),
+      docker.extractUntil(writer, archive.stream, HELPER_TARGET, ended.signal),
       readDirectory(docker, reader, path, ended.signal, repacker.add).then(() => repacker.end()),
     ]);
     return { user, directory: repacker.directory, hasFiles: repacker.hasFiles };
   } finally {
     abort();
+    archive.stream.destroy();
     signal.removeEventListener('abort', abort);
     await Promise.all([docker.remove(reader), writer && docker.remove(writer)]);
   }
@@ -101,12 +101,12 @@ class Repacker {
   /** This and `hasFiles` are the findings for `CopyResult`. They are final after the last `add`. */
   directory: CopyResult['directory'] = null;
   hasFiles = false;
-  readonly #archive: Pack;
+  readonly #archive: ArchiveWriter;
   readonly #options: RepackOptions;
   /** The permissions for the directory at `prefix`. */
   #topPermissions: Permissions;
 
-  constructor(archive: Pack, options: RepackOptions) {
+  constructor(archive: ArchiveWriter, options: RepackOptions) {
     this.#archive = archive;
     this.#options = options;
     this.#topPermissions = { ...options.user, mode: 0o755 };
@@ -114,7 +114,7 @@ class Repacker {
 
   readonly add: Visitor = async (header, content) => {
     const { prefix, user, keepsOwners, beforeCopy } = this.#options;
-    const { name, type, size, mtime, linkname, uid = 0, gid = 0, mode = 0 } = header;
+    const { name, type, size, mtime, linkname, uid, gid, mode } = header;
 
     // The top entry is the copied directory itself. It is only noted here, and `end` writes it.
     const isTop = name === '';
@@ -124,30 +124,28 @@ class Repacker {
       const owner = user.uid === 0 ? { uid, gid } : user;
       this.#topPermissions = { ...owner, mode };
     }
-    if (isTop || !COPIED_TYPES.includes(`${type}`)) return;
+    if (isTop || !COPIED_TYPES.includes(type)) return;
 
     if (!this.hasFiles) await beforeCopy();
     this.hasFiles = true;
 
-    const copied = {
+    await this.#archive.add({
       name: posix.join(prefix, name),
       type,
-      size,
+      size: type === 'file' ? size : 0,
       mtime,
       ...(keepsOwners ? { uid, gid } : user),
       mode: type === 'directory' ? mode : mode & 0o777,
-      linkname: type === 'link' ? posix.join(prefix, linkname as string) : linkname,
-    };
-    await new Promise((resolve, reject) =>
-      content.pipe(this.#archive.entry(copied, resolve).on('error', reject)),
-    );
+      linkname: type === 'link' ? posix.join(prefix, linkname) : linkname,
+      content,
+    });
   };
 
-  end(): void {
+  async end(): Promise<void> {
     const { prefix } = this.#options;
     if (prefix !== '')
-      this.#archive.entry({ name: prefix, type: 'directory', ...this.#topPermissions });
-    this.#archive.finalize();
+      await this.#archive.add({ name: prefix, type: 'directory', ...this.#topPermissions });
+    this.#archive.end();
   }
 }
 
@@ -161,23 +159,18 @@ export async function isEmptyForEngine(
   if (nlink > 2) return false;
 
   const id = await createHelper({ source, target: HELPER_TARGET, readOnly: false });
-  const { default: tar } = await import('tar-stream');
-  const hasOnlyItself = (archive: Readable) =>
-    new Promise<boolean>((resolve, reject) => {
-      let count = 0;
-      const entries = tar.extract().on('entry', ({ name, mode = 0 }, content, next) => {
-        content.on('error', reject).resume();
-        // An engine might show the bare mount point instead of the mounted directory. Compare the
-        // modes to tell the two apart.
-        const isItself =
-          posix.resolve('/', name) === HELPER_TARGET && (mode & 0o777) === (ownMode & 0o777);
-        count += 1;
-        if (count > 1 || !isItself) resolve(false);
-        else next();
-      });
-      entries.on('error', reject).on('finish', () => resolve(count === 1));
-      addAbortSignal(signal, archive).on('error', reject).pipe(entries);
-    });
+  const hasOnlyItself = async (archive: Readable): Promise<boolean> => {
+    let count = 0;
+    for await (const { header } of readEntries(addAbortSignal(signal, archive))) {
+      // An engine might show the bare mount point instead of the mounted directory. Compare the
+      // modes to tell the two apart.
+      const hasOwnMode = (header.mode & 0o777) === (ownMode & 0o777);
+      const isItself = posix.resolve('/', header.name) === HELPER_TARGET && hasOwnMode;
+      count += 1;
+      if (count > 1 || !isItself) return false;
+    }
+    return count === 1;
+  };
 
   try {
     return (await docker.readArchive(id, HELPER_TARGET, hasOnlyItself)) === true;

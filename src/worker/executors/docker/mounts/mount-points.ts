@@ -2,8 +2,9 @@ import { stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services/services.js';
 import type { Mount } from '../../../../model/task.js';
+import { packArchive } from '../../../../shared/tar.js';
 import type { DockerClient } from '../client.js';
-import { findUser, packArchive } from '../results-archive.js';
+import { findUser } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';
 import { classifyPath, createParents } from './volume-files.js';
 

@@ -2,12 +2,12 @@
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { finished } from 'node:stream/promises';
-import type { Headers } from 'tar-stream';
+import { type Header, readEntries } from '../../../../shared/tar.js';
 import { type DockerClient, NO_TIMEOUT } from '../client.js';
 import { getPathStat } from '../results-archive.js';
 
 /** Called for each entry of an archive. A visitor does not have to read the entry's content. */
-export type Visitor = (header: Headers, content: Readable) => Promise<void>;
+export type Visitor = (header: Header, content: AsyncIterable<Uint8Array>) => Promise<void>;
 
 /** Visits a directory of a container, if it exists. Names and hard links are relative to it. */
 export async function readDirectory(
@@ -17,24 +17,15 @@ export async function readDirectory(
   signal: AbortSignal,
   visit: Visitor,
 ): Promise<void> {
-  const { default: tar } = await import('tar-stream');
-
   /** Returns a function that reads a whole archive, and waits for `onEntry` after each entry. */
-  const forEachEntry = (onEntry: Visitor) => (archive: Readable) =>
-    new Promise<void>((resolve, reject) => {
-      const entries = tar.extract().on('entry', (header, content, next) => {
-        onEntry(header, content.on('error', reject)).then(() => {
-          content.resume();
-          next();
-        }, reject);
-      });
-      entries.on('error', reject).on('finish', resolve);
-      addAbortSignal(signal, archive).on('error', reject).pipe(entries);
-    });
+  const forEachEntry = (onEntry: Visitor) => async (archive: Readable) => {
+    for await (const { header, content } of readEntries(addAbortSignal(signal, archive)))
+      await onEntry(header, content);
+  };
 
   const isOutside = (name: string): boolean => name.split('/')[0] === '..';
   /** Hard links whose content came with a file outside of the directory. */
-  const linksToOutside: Headers[] = [];
+  const linksToOutside: Header[] = [];
   const readBelow = (root: string) =>
     forEachEntry(async (header, content) => {
       const name = posix.relative(root, `/${header.name}`);
@@ -60,10 +51,10 @@ export async function readDirectory(
   await docker.readExport(id, readBelow(found?.linkTarget || path));
 
   // Visit each link to the outside as an ordinary file, with the content of its target.
-  for (const { linkname, ...header } of linksToOutside) {
+  for (const link of linksToOutside) {
     const read = forEachEntry(({ type, size }, content) =>
-      visit({ ...header, type, size }, content),
+      visit({ ...link, type, size, linkname: '' }, content),
     );
-    await docker.readArchive(id, `/${linkname}`, read, NO_TIMEOUT);
+    await docker.readArchive(id, `/${link.linkname}`, read, NO_TIMEOUT);
   }
 }

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
+import { packArchive } from '../../../../shared/tar.js';
 import type { DockerClient } from '../client.js';
-import { packArchive } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';
 
 /**

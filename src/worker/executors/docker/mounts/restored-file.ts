@@ -1,6 +1,6 @@
-import { once } from 'node:events';
 import { lstat, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createArchive } from '../../../../shared/tar.js';
 import type { RestoredFile } from '../../../resources/attempt-resources.js';
 import { findUser } from '../results-archive.js';
 import { HELPER_TARGET, type ImageSource } from './image-files.js';
@@ -15,7 +15,7 @@ export async function putRestoredFile(
   { docker, signal, createHelper }: ImageSource,
   file: RestoredFile,
 ): Promise<void> {
-  const { default: tar } = await import('tar-stream');
+  const archive = await createArchive();
   const id = await createHelper({ source: file.directory, target: HELPER_TARGET, readOnly: false });
   const ended = new AbortController();
   try {
@@ -24,23 +24,19 @@ export async function putRestoredFile(
     const changesUser = user.uid === 0 && (await hasOtherOwner(file.directory));
     const { uid, gid } = changesUser ? await stat(file.directory) : user;
 
-    const archive = tar.pack().on('error', () => {});
-    for (const name of await listMissingParents(file))
-      archive.entry({ name, type: 'directory', mode: 0o755, uid, gid });
-    const header = { name: file.path, size: file.bytes, mode: 0o644, uid, gid };
-    const entry = archive.entry(header, () => archive.finalize());
-
-    // `pipeline` would never settle, because an entry of tar-stream does not close as it expects.
-    const stopped = AbortSignal.any([signal, ended.signal]);
+    const parents = await listMissingParents(file);
     const copy = async (): Promise<void> => {
-      for await (const chunk of file.read()) {
-        if (!entry.write(chunk)) await once(entry, 'drain', { signal: stopped });
-      }
-      entry.end();
+      for (const name of parents)
+        await archive.add({ name, type: 'directory', mode: 0o755, uid, gid });
+      const header = { name: file.path, size: file.bytes, mode: 0o644, uid, gid };
+      await archive.add({ ...header, content: file.read() });
+      archive.end();
     };
-    await Promise.all([copy(), docker.extractUntil(id, archive, HELPER_TARGET, stopped)]);
+    const stopped = AbortSignal.any([signal, ended.signal]);
+    await Promise.all([copy(), docker.extractUntil(id, archive.stream, HELPER_TARGET, stopped)]);
   } finally {
     ended.abort();
+    archive.stream.destroy();
     await docker.remove(id);
   }
 }

@@ -7,8 +7,8 @@
  */
 import { chmod, chown, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
+import { packArchive } from '../../../../shared/tar.js';
 import { DockerUnavailableError } from '../client.js';
-import { packArchive } from '../results-archive.js';
 import {
   type CopyResult,
   HELPER_TARGET,

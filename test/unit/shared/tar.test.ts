@@ -132,8 +132,8 @@ t.test('destroying an archive rejects the entry that is being added', async (t) 
   await settle();
   stream.destroy();
 
-  await t.rejects(adding);
-  await t.rejects(add({ name: 'next' }));
+  await t.rejects(adding, { message: 'Premature close' });
+  await t.rejects(add({ name: 'next' }), { message: 'already finalized or destroyed' });
 });
 
 t.test('an archive fails if a content fails, or has another size than stated', async (t) => {

@@ -56,7 +56,7 @@ chmod +x node_modules/quorate-cluster/dist/bin/quorate.js
 ln -s ../quorate-cluster/dist/bin/quorate.js node_modules/.bin/quorate
 END
     chmod +x bin/npm
-    tar -c . | docker import - node:24-slim`;
+    tar -c . | docker import - node:26-slim`;
   execFileSync('sh', ['-ec', script], { cwd: folder, env });
 }
 

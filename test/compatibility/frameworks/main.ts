@@ -28,7 +28,7 @@ import {
   checkWebhookGuide,
 } from './guides.js';
 import { checkNodemon, checkNpmStart, checkTsxThreads } from './launchers.js';
-import { NEST_TSC, TSC } from './project.js';
+import { NEST_TSC, TSC, TSC_5 } from './project.js';
 import { checkNextDev, checkNextStandalone, checkPm2 } from './reloads.js';
 
 const ROOT = packageRoot();
@@ -181,11 +181,12 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   vitest: () => run('vitest run vitest.test.mjs'),
 
   async commonjs() {
-    for (const module of ['commonjs', 'node16'])
-      await expectOk(
-        `${TSC} --skipLibCheck --module ${module} commonjs.ts`,
-        'node --no-experimental-require-module commonjs.js',
-      );
+    for (const tsc of [TSC, TSC_5])
+      for (const module of ['commonjs', 'node16'])
+        await expectOk(
+          `${tsc} --skipLibCheck --module ${module} commonjs.ts`,
+          'node --no-experimental-require-module commonjs.js',
+        );
   },
 
   bun: () => expectOk('bun app.mjs'),
@@ -195,7 +196,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
     for (const name of ['app.mjs', 'quorate.tgz'])
       cpSync(join(PROJECT, name), join(OUTSIDE, 'pnpm', name));
     return expectOk(
-      'pnpm --dir $OUTSIDE/pnpm --store-dir $OUTSIDE/store add ./quorate.tgz',
+      'pnpm --dir $OUTSIDE/pnpm --store-dir $OUTSIDE/store add --allow-build=classic-level ./quorate.tgz',
       'node $OUTSIDE/pnpm/app.mjs',
     );
   },
@@ -203,12 +204,8 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   async yarn() {
     for (const name of ['agent.mjs', 'quorate.tgz'])
       cpSync(join(PROJECT, name), join(OUTSIDE, 'yarn', name));
-    const guide = readFileSync(join(ROOT, 'docs/guides/sdk.md'), 'utf8');
-    const [forNode20] =
-      /npm pkg set resolutions[^`]+/.exec(guide) ?? assert.fail('not in docs/guides/sdk.md');
     const commands = [
       'npm init --yes',
-      forNode20,
       'yarn add quorate-cluster@file:quorate.tgz --cache-folder ../yarn-cache --registry $(npm config get registry)',
       'node agent.mjs',
     ];
@@ -219,7 +216,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
 
   opentelemetry() {
     // After Quorate, as in an application that adds tracing later: npm must find one common API.
-    const packages = ['sdk-trace-node', 'instrumentation-http'].map(
+    const packages = ['sdk-trace', 'context-async-hooks', 'core', 'instrumentation-http'].map(
       (name) => `@opentelemetry/${name}`,
     );
     return expectOk(

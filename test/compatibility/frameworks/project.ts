@@ -12,7 +12,14 @@ export interface Project {
   readonly run: (command: string) => PromiseWithChild<{ stdout: string }>;
 }
 
-export const TSC = 'tsc --strict --target es2022 --types node';
+/** The latest TypeScript, which also compiles Quorate. It must not read Quorate's tsconfig.json. */
+export const TSC =
+  '$ROOT/node_modules/.bin/tsc --ignoreConfig --strict --target es2025 --types node';
+/**
+ * The tools have TypeScript 5, because openapi-typescript needs its JavaScript API. With `--module
+ * commonjs` that release ignores a package's `exports`, so it finds Quorate's types in another way.
+ */
+export const TSC_5 = 'tsc --strict --target es2024 --types node';
 export const NEST_TSC = `${TSC} --skipLibCheck --module commonjs --experimentalDecorators --emitDecoratorMetadata`;
 
 export const until = createWait({ withinMs: 120_000, everyMs: 100 });

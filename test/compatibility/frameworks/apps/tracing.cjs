@@ -1,15 +1,19 @@
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
-const { SpanStatusCode } = require('@opentelemetry/api');
+const { context, propagation, SpanStatusCode, trace } = require('@opentelemetry/api');
+const { AsyncLocalStorageContextManager } = require('@opentelemetry/context-async-hooks');
+const { CompositePropagator, W3CBaggagePropagator, W3CTraceContextPropagator } = require('@opentelemetry/core');
 const { HttpInstrumentation } = require('@opentelemetry/instrumentation-http');
-const { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } = require('@opentelemetry/sdk-trace-node');
+const { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } = require('@opentelemetry/sdk-trace');
 const { PostponeError, QuorateClient, Worker, withMiddleware } = require('quorate-cluster');
 const { traceAttempts, traceSubmits } = require('quorate-cluster/opentelemetry');
 const { createTestCluster } = require('quorate-cluster/testing');
 
 const exporter = new InMemorySpanExporter();
-const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
-provider.register();
+const provider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] });
+trace.setGlobalTracerProvider(provider);
+context.setGlobalContextManager(new AsyncLocalStorageContextManager());
+propagation.setGlobalPropagator(new CompositePropagator({ propagators: [new W3CTraceContextPropagator(), new W3CBaggagePropagator()] }));
 new HttpInstrumentation().setTracerProvider(provider);
 const spans = (name) => exporter.getFinishedSpans().filter((span) => span.name === name);
 const traces = (list) => new Set(list.map((span) => span.spanContext().traceId)).size;

@@ -1,19 +1,18 @@
 /**
- * The chat of examples/ai-agent, installed with the packed file on Node.js 22, and used in Chromium.
+ * The chat of examples/ai-agent, installed with the packed file, and used in Chromium.
  * It first runs on its embedded agent, behind nginx and with a real provider package. Then it runs
  * with its scripted model on a cluster, whose worker and leader are killed.
  */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
-import { delimiter, join } from 'node:path';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Page } from 'playwright-core';
 import { freePort } from '../../../src/cli/lib/processes/children.js';
 import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import { BLOCKS } from '../../support/e2e/pages.js';
 import t, { type Test } from '../../support/exact-tap.js';
-import { fetchNode } from '../../support/fetch-node.js';
 import { packageRoot } from '../../support/package-root.js';
 import { waitFor } from '../../support/wait.js';
 import { getNpmEnvironment } from '../package/examples.js';
@@ -45,9 +44,7 @@ const joinDeltas = (lines: string): string =>
 
 /** The folder in which the first test installs the example. The tests after it use that copy. */
 const project = temporary(t);
-const nodeFolder = fetchNode(22);
-const skip = nodeFolder === null && 'npm could not fetch Node.js 22';
-const env = { PATH: `${nodeFolder}${delimiter}${process.env['PATH']}`, ...getNpmEnvironment() };
+const env = { PATH: process.env['PATH'], ...getNpmEnvironment() };
 
 /** Runs a program in the project, and throws with its output if it fails. */
 async function run(program: string, ...args: string[]): Promise<void> {
@@ -107,7 +104,7 @@ async function recordTexts(page: Page): Promise<() => Promise<string[]>> {
   return () => page.evaluate<string[]>('shown');
 }
 
-t.test('the example can be installed, and its types are right', { skip }, async (t) => {
+t.test('the example can be installed, and its types are right', async (t) => {
   for (const folder of ['examples/ai-agent', 'test/e2e/browser/ai-agent'])
     cpSync(join(packageRoot(), folder), project, { recursive: true });
   await run('npm', 'pack', '--ignore-scripts', '--silent', packageRoot());
@@ -123,11 +120,11 @@ t.test('the example can be installed, and its types are right', { skip }, async 
   await t.resolves(run('node', join(packageRoot(), 'node_modules/typescript/bin/tsc')));
 });
 
-t.test('the agent copes with a faulty API, and the code of the guide works', { skip }, (t) =>
+t.test('the agent copes with a faulty API, and the code of the guide works', (t) =>
   t.resolves(run('node', 'provider.test.mjs')),
 );
 
-t.test('a chat behind nginx', { skip: skip || NO_NGINX, timeout: 600_000 }, async (t) => {
+t.test('a chat behind nginx', { skip: NO_NGINX, timeout: 600_000 }, async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
 
@@ -314,85 +311,81 @@ t.test('a chat behind nginx', { skip: skip || NO_NGINX, timeout: 600_000 }, asyn
   t.equal(model.countUnexpectedCalls(), 0);
 });
 
-t.test(
-  'an agent repeats no finished call, and its page shows no text twice',
-  { skip },
-  async (t) => {
-    const browser = await openBrowser(t);
-    if (browser === null) return;
+t.test('an agent repeats no finished call, and its page shows no text twice', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
 
-    // `plainText` turns TLS off, and gives the reason.
-    const plainText = 'the example is written for quorate dev';
-    const cluster = await TestCluster.start(t, { workers: [], plainText });
+  // `plainText` turns TLS off, and gives the reason.
+  const plainText = 'the example is written for quorate dev';
+  const cluster = await TestCluster.start(t, { workers: [], plainText });
 
-    const variables = { ...environmentFor(cluster.local.addresses), PORT: '0' };
+  const variables = { ...environmentFor(cluster.local.addresses), PORT: '0' };
 
-    // These handlers make the first `findOrder` and the first `model 1` hang until they are killed.
-    const flags = '--node w --log-level error --data-dir worker --handlers journaled-handlers.mjs';
-    const startWorker = () =>
-      startNode(t, variables, 'node_modules/.bin/quorate', 'worker', ...flags.split(' '));
-    let worker = startWorker();
-    const { url } = await startServer(t, variables);
+  // These handlers make the first `findOrder` and the first `model 1` hang until they are killed.
+  const flags = '--node w --log-level error --data-dir worker --handlers journaled-handlers.mjs';
+  const startWorker = () =>
+    startNode(t, variables, 'node_modules/.bin/quorate', 'worker', ...flags.split(' '));
+  let worker = startWorker();
+  const { url } = await startServer(t, variables);
 
-    const visitor = await Visitor.open(t, browser, url);
-    const { page } = visitor;
-    const getShown = await recordTexts(page);
-    await visitor.ask();
-    const { id } = await waitFor('the task', async () => (await cluster.client.listTasks())[0]);
+  const visitor = await Visitor.open(t, browser, url);
+  const { page } = visitor;
+  const getShown = await recordTexts(page);
+  await visitor.ask();
+  const { id } = await waitFor('the task', async () => (await cluster.client.listTasks())[0]);
 
-    // The first kill comes when one tool has finished, while the other hangs.
-    const hasTracked = async () =>
-      (await cluster.client.listCheckpoints(id)).some(({ name }) =>
-        name.startsWith('show trackParcel'),
-      );
-    await waitFor('the second tool, while the first still runs', hasTracked, readCalls);
-    await worker.kill();
-    worker = startWorker();
-
-    // The page is reloaded in the middle of the second answer.
-    await page.getByText('Your parcel is lost,').waitFor();
-    const shownBeforeReload = await getShown();
-    await page.reload();
-    await page.getByText('Your parcel is lost,').waitFor();
-    await recordTexts(page);
-
-    // The second kill interrupts that answer, while the dashboard and the CLI follow it too.
-    const dashboard = await openPage(browser, `${cluster.local.addresses[0]}/tasks/${id}`);
-    const streamedSteps = dashboard.page.locator('.streamed-step pre');
-    await streamedSteps.getByText(' lost,').waitFor();
-    const following = cluster.startCli('logs', '--stream', '--follow', id);
-    await waitFor('the command line', () => following.stdout().includes('lost,'));
-    await worker.kill();
-    startWorker();
-
-    const approve = page.getByRole('button', { name: 'Approve' });
-    await approve.waitFor();
-    const calls = 'model 0, findOrder, trackParcel, findOrder, model 1, model 1';
-    t.equal(readCalls(), calls, 'only the interrupted calls repeat, and the refund waits');
-    await streamedSteps.getByText('tool-approval-request').waitFor();
-    const dashboardTexts = (await streamedSteps.allTextContents()).map(joinDeltas).filter(Boolean);
-    t.same(dashboardTexts, LINES.slice(0, 2), 'the dashboard');
-
-    // The last answer pauses until the file `leader-killed` exists.
-    await approve.click();
-    await page.getByText('You get 49').waitFor();
-    t.notOk(await approve.isVisible());
-    await cluster.killLeader();
-    writeFileSync(join(project, 'leader-killed'), '');
-    await visitor.readAnswers();
-
-    t.equal(readCalls(), `${calls}, refund, model 2`);
-    // The page has only ever shown a beginning of the final text, so nothing appeared twice.
-    const shown = [...shownBeforeReload, ...(await getShown())];
-    t.same([shown.filter((text) => !TEXT.startsWith(text)), shown.at(-1)], [[], TEXT]);
-
-    // A terminal cannot take text back, so it keeps the interrupted half of the second line.
-    const { stdout, stderr } = await following.done;
-    t.equal(
-      joinDeltas(stdout),
-      LINES.toSpliced(1, 0, 'Your parcel is lost,').join(''),
-      'the command line',
+  // The first kill comes when one tool has finished, while the other hangs.
+  const hasTracked = async () =>
+    (await cluster.client.listCheckpoints(id)).some(({ name }) =>
+      name.startsWith('show trackParcel'),
     );
-    t.same(stderr.match(/step .* was reset/g), ['step model 1 was reset']);
-  },
-);
+  await waitFor('the second tool, while the first still runs', hasTracked, readCalls);
+  await worker.kill();
+  worker = startWorker();
+
+  // The page is reloaded in the middle of the second answer.
+  await page.getByText('Your parcel is lost,').waitFor();
+  const shownBeforeReload = await getShown();
+  await page.reload();
+  await page.getByText('Your parcel is lost,').waitFor();
+  await recordTexts(page);
+
+  // The second kill interrupts that answer, while the dashboard and the CLI follow it too.
+  const dashboard = await openPage(browser, `${cluster.local.addresses[0]}/tasks/${id}`);
+  const streamedSteps = dashboard.page.locator('.streamed-step pre');
+  await streamedSteps.getByText(' lost,').waitFor();
+  const following = cluster.startCli('logs', '--stream', '--follow', id);
+  await waitFor('the command line', () => following.stdout().includes('lost,'));
+  await worker.kill();
+  startWorker();
+
+  const approve = page.getByRole('button', { name: 'Approve' });
+  await approve.waitFor();
+  const calls = 'model 0, findOrder, trackParcel, findOrder, model 1, model 1';
+  t.equal(readCalls(), calls, 'only the interrupted calls repeat, and the refund waits');
+  await streamedSteps.getByText('tool-approval-request').waitFor();
+  const dashboardTexts = (await streamedSteps.allTextContents()).map(joinDeltas).filter(Boolean);
+  t.same(dashboardTexts, LINES.slice(0, 2), 'the dashboard');
+
+  // The last answer pauses until the file `leader-killed` exists.
+  await approve.click();
+  await page.getByText('You get 49').waitFor();
+  t.notOk(await approve.isVisible());
+  await cluster.killLeader();
+  writeFileSync(join(project, 'leader-killed'), '');
+  await visitor.readAnswers();
+
+  t.equal(readCalls(), `${calls}, refund, model 2`);
+  // The page has only ever shown a beginning of the final text, so nothing appeared twice.
+  const shown = [...shownBeforeReload, ...(await getShown())];
+  t.same([shown.filter((text) => !TEXT.startsWith(text)), shown.at(-1)], [[], TEXT]);
+
+  // A terminal cannot take text back, so it keeps the interrupted half of the second line.
+  const { stdout, stderr } = await following.done;
+  t.equal(
+    joinDeltas(stdout),
+    LINES.toSpliced(1, 0, 'Your parcel is lost,').join(''),
+    'the command line',
+  );
+  t.same(stderr.match(/step .* was reset/g), ['step model 1 was reset']);
+});

@@ -345,6 +345,10 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   t.match(await client.waitFor('child'), { attempts: [{ outcome: 'succeeded' }] });
   await waitFor('its next attempt', async () => (await client.getTask('long')).attempts.length > 1);
   t.match(await client.getTask('long'), { attempts: [{ outcome: 'released' }, { outcome: null }] });
+  // The old worker removes its node only after it has released the task.
+  await waitFor('the removal of the old node', async () =>
+    (await client.nodes.list()).every(({ id }) => id !== 'mail.mailer-1'),
+  );
   t.match(await client.nodes.list(), [
     { id: /^mail\.mailer-/, state: 'ready' },
     { id: 'w1', state: 'ready' },

@@ -95,7 +95,7 @@ const REPLACED: Record<string, string> = {
   'node_modules/@aws-sdk/credential-provider-node/dist-cjs/index.js': `exports.defaultProvider = () => () => { ${ABSENT} };`,
   // Commander starts processes only for subcommands in other files, which we do not have. Loading
   // the module for that would slow down every command.
-  [COMMANDER_MODULE]: read(COMMANDER_MODULE).replace("require('node:child_process')", 'null'),
+  [COMMANDER_MODULE]: read(COMMANDER_MODULE).replace(/^import childProcess .*$/m, ''),
   // This module makes its own `require` to load wide-text lazily. The bundle already has `require`.
   [TABLE_MODULE]: read(TABLE_MODULE)
     .replace(/^const require = .*$/m, '')

@@ -118,7 +118,7 @@ t.test(
     t.ok(fragments > 8, `${fragments} fragments`);
 
     const options =
-      '--ignoreConfig --pretty false --strict --skipLibCheck --target es2023 --module nodenext --types node'.split(
+      '--ignoreConfig --pretty false --strict --skipLibCheck --target es2025 --module nodenext --types node'.split(
         ' ',
       );
     const compiled = await run([

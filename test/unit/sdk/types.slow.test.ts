@@ -180,7 +180,10 @@ const recursive = new QuorateClient({ managers: [], handlers: defineHandlers({
 export const ownJson: Json = await recursive.run('own', ['a']);
 export const frozenJson: FrozenJson = await recursive.run('frozen', ['a']);
 export const parsedJson: z.infer<typeof anyJson> = await recursive.run('parsed', [1]);
-export const messages: UIMessage[] = await recursive.run('chat', [] as UIMessage[]);
+const messages = await recursive.run('chat', [] as UIMessage[]);
+// Of all parts, only 'step-start' can hold bytes, which a result does not keep.
+export const parts: UIMessage['parts'] = messages[0]!.parts.filter((part) => part.type !== 'step-start');
+export const withBytes: UIMessage[] = messages; // TS2322
 
 declare const stepContext: HandlerContext;
 const store = <Value>() => stepContext.step('store', () => ({}) as Value);
@@ -225,7 +228,7 @@ defineHandlers({ bad: { input: 7, run: () => {} } }); // TS2322
 
 async function compile(file: string): Promise<string> {
   const options =
-    '--noEmit --ignoreConfig --pretty false --strict --exactOptionalPropertyTypes --skipLibCheck --target es2023 --module nodenext --types node'.split(
+    '--noEmit --ignoreConfig --pretty false --strict --exactOptionalPropertyTypes --skipLibCheck --target es2025 --module nodenext --types node'.split(
       ' ',
     );
   const child = spawn(

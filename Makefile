@@ -135,7 +135,7 @@ $(BENCH_PEERS): bench/peers/package.json bench/peers/package-lock.json
 	@touch $@
 
 bench: NAME = lifecycle latency failover
-bench: BASE = $(if $(filter compare scenarios,$(NAME)),baseline)
+bench: BASE = $(if $(filter compare scenarios wakes,$(NAME)),baseline)
 bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from bench/README.md, ARGS='--rounds 3' are its flags, BASE=revision is the build to compare with)
 	$(if $(filter-out $(BENCHES),$(NAME)),@echo 'error: there is no bench "$(NAME)". NAME is one of: $(BENCHES)' >&2; exit 2)
 	$(if $(BASE),bash test/support/build-revision.sh '$(BASE)')

@@ -7,6 +7,7 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { packageRoot } from '../test/support/package-root.js';
 import { Remote } from '../test/support/processes.js';
 import {
   printTable,
@@ -61,6 +62,7 @@ const restate = await startRestate(values.server);
 const quorate = await QuorateProcesses.start({ managers: 3 });
 const ours = new Remote<object, number>(process.execPath, [
   join(import.meta.dirname, 'support/durable-application.js'),
+  packageRoot(),
 ]);
 
 const compare = async (name: string, { warm = 1, ...load }: (typeof LOADS)[string]) => {

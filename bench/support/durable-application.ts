@@ -1,8 +1,22 @@
-/** Quorate's side of bench/restate.ts: a worker and its callers, in one process. */
-import { QuorateClient } from '../../src/client/index.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
+/** Quorate's side of bench/restate.ts and bench/wakes.ts: workers and callers, in one process. */
+import type * as Quorate from '../../src/index.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
 import { serve } from '../../test/support/processes.js';
 import { type DurableClient, type DurableLoad, HANDLERS, measureLoad } from './durable-loads.js';
+
+export interface DurableRequest {
+  readonly managers: readonly string[];
+  readonly load: DurableLoad;
+  /** Only the first request starts workers. The default is 1. */
+  readonly workers?: number;
+  /** If this is set, the clock is the CPU time of these processes. */
+  readonly cpuOf?: readonly number[];
+}
+
+// The argument is the folder of a build, whose library is loaded as an application would load it.
+const { defineHandlers, QuorateClient, Worker }: typeof Quorate = await import(
+  `${process.argv[2]}/dist/lib/index.js`
+);
 
 const handlers = defineHandlers({
   echo: (input: number) => input,
@@ -20,9 +34,11 @@ const handlers = defineHandlers({
     }),
 });
 
-async function connect(managers: string[]): Promise<DurableClient> {
-  const capacity = { slots: 100 };
-  await new Worker({ nodeId: 'bench', managers, capacity, handlers, dataDir: null }).start();
+async function connect({ managers, workers = 1 }: DurableRequest): Promise<DurableClient> {
+  const options = { managers, capacity: { slots: 100 }, handlers, dataDir: null };
+  for (let at = 0; at < workers; at++)
+    await new Worker({ ...options, nodeId: `bench-${at}` }).start();
+
   const client = new QuorateClient({ managers });
   return {
     run: (id, load) => client.run('run', load, { id }),
@@ -32,7 +48,10 @@ async function connect(managers: string[]): Promise<DurableClient> {
 
 let client: DurableClient | undefined;
 
-serve<{ managers: string[]; load: DurableLoad }, number>(async ({ managers, load }) => {
-  client ??= await connect(managers);
-  return measureLoad(client, load);
+serve<DurableRequest, number>(async (request) => {
+  client ??= await connect(request);
+
+  const { load, cpuOf } = request;
+  const cpuClock = cpuOf && (() => cpuOf.reduce((sum, pid) => sum + cpuMs(pid), 0));
+  return measureLoad(client, load, cpuClock);
 });

@@ -1,6 +1,6 @@
 /**
- * The handlers and callers of bench/restate.ts. Both systems run this code, each through its own
- * adapter: durable-application.ts for Quorate, and peers/restate.mjs for Restate.
+ * The handlers and callers of bench/restate.ts and bench/wakes.ts. Both systems run this code, each
+ * through its own adapter: durable-application.ts for Quorate, and peers/restate.mjs for Restate.
  */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
@@ -9,14 +9,27 @@ import { series } from '../../test/support/report.js';
 
 /** Each caller starts `runs` runs of the handler, one after another. */
 export interface DurableLoad {
-  readonly handler: 'steps' | 'undoableSteps' | 'fanOut' | 'children' | 'sleeps' | 'signals';
+  readonly handler:
+    | 'steps'
+    | 'undoableSteps'
+    | 'fanOut'
+    | 'children'
+    | 'sleeps'
+    | 'polls'
+    | 'holds'
+    | 'signals';
   /** The number of steps, children, signals or sleeps in one run. */
   readonly count: number;
   readonly runs?: number;
   readonly callers?: number;
   /** The number of steps of 1 KiB that a run makes before the clock starts. */
   readonly pastSteps?: number;
+  /** The length of each sleep. The default is 1. */
+  readonly sleepMs?: number;
 }
+
+/** Returns milliseconds, either of real time or of CPU time. */
+export type Clock = () => number;
 
 /** What a handler may ask of its system. */
 export interface DurableContext {
@@ -37,16 +50,29 @@ export interface DurableClient {
 /** The time that a run is given to suspend itself before it gets its signal. */
 const SIGNAL_PAUSE_MS = 60;
 const PAST_STEPS_AT_ONCE = 100;
+const HELD_ROWS = 10_000;
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index);
 
 // The handlers run in the same process as their callers, so they share these variables.
+let clock: Clock;
 let startedAt = 0;
 let onStep = (): void => {};
 let lastId = 0;
+const gathered: (() => void)[] = [];
 
 function startClock(): void {
-  startedAt = performance.now();
+  startedAt = clock();
+}
+
+/** Starts the clock when that many runs have called this function. */
+function gather(runs: number): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  if (gathered.push(resolve) === runs) {
+    startClock();
+    for (const release of gathered.splice(0)) release();
+  }
+  return promise;
 }
 
 async function makePastSteps({ pastSteps = 0 }: DurableLoad, context: DurableContext) {
@@ -56,6 +82,13 @@ async function makePastSteps({ pastSteps = 0 }: DurableLoad, context: DurableCon
     await context.all(range(PAST_STEPS_AT_ONCE).map(makeStep));
   }
   if (pastSteps > 0) await context.step('start the clock', startClock);
+}
+
+async function stepAndSleep({ count, sleepMs = 1 }: DurableLoad, context: DurableContext) {
+  for (const n of range(count)) {
+    await context.step(`step ${n}`, () => n);
+    await context.sleep(`sleep ${n}`, sleepMs);
+  }
 }
 
 type Handler = (load: DurableLoad, context: DurableContext) => Promise<void>;
@@ -76,10 +109,18 @@ export const HANDLERS: Readonly<Record<DurableLoad['handler'], Handler>> = {
   },
   async sleeps(load, context) {
     await makePastSteps(load, context);
-    for (const n of range(load.count)) {
-      await context.step(`step ${n}`, () => n);
-      await context.sleep(`sleep ${n}`, 1);
-    }
+    await stepAndSleep(load, context);
+  },
+  async polls(load, context) {
+    await makePastSteps(load, context);
+    await context.step('gather', () => gather(load.callers ?? 1));
+    await stepAndSleep(load, context);
+  },
+  async holds(load, context) {
+    await makePastSteps(load, context);
+    const rows = range(HELD_ROWS).map((id) => ({ id, name: `customer ${id}` }));
+    await stepAndSleep(load, context);
+    assert.equal(rows.length, HELD_ROWS);
   },
   async signals(load, context) {
     await makePastSteps(load, context);
@@ -116,7 +157,12 @@ async function measureSignals(client: DurableClient, load: DurableLoad): Promise
 }
 
 /** Returns the milliseconds for one step, child, signal or sleep. */
-export async function measureLoad(client: DurableClient, load: DurableLoad): Promise<number> {
+export async function measureLoad(
+  client: DurableClient,
+  load: DurableLoad,
+  readClock: Clock = () => performance.now(),
+): Promise<number> {
+  clock = readClock;
   if (load.handler === 'signals') return measureSignals(client, load);
 
   const { count, runs = 1, callers = 1 } = load;
@@ -125,5 +171,5 @@ export async function measureLoad(client: DurableClient, load: DurableLoad): Pro
   };
   startClock();
   await Promise.all(range(callers).map(call));
-  return (performance.now() - startedAt) / (count * runs * callers);
+  return (clock() - startedAt) / (count * runs * callers);
 }

@@ -10,3 +10,9 @@ export function getAnonymousMiB(pid: number): number {
     return 0;
   }
 }
+
+/** The most resident memory that a running process has had so far. */
+export function getPeakMiB(pid: number): number {
+  const status = readFileSync(`/proc/${pid}/status`, 'utf8');
+  return Number(/VmHWM:\s+(\d+) kB/.exec(status)?.[1]) / 1024;
+}

@@ -1,10 +1,11 @@
 /** Logs of real programs on real workers, with dying leaders, dying workers and slow readers. */
-import { readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogChunk } from '../../../src/client/index.js';
 import { EXIT } from '../../../src/terminal/exit.js';
 import { TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t, { type Test } from '../../support/exact-tap.js';
+import { getPeakMiB } from '../../support/memory.js';
 import { waitFor } from '../../support/wait.js';
 
 t.setTimeout(300_000);
@@ -22,9 +23,6 @@ async function collect(pieces: AsyncIterable<LogChunk>): Promise<LogChunk[]> {
   for await (const piece of pieces) found.push(piece);
   return found;
 }
-/** The peak memory of a process so far, in MiB. */
-const peakMiB = (pid: number): number =>
-  Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024;
 
 /** A gate is a file for which a task waits. The task finds the folder through `env`. */
 function createGates(t: Test) {
@@ -202,7 +200,7 @@ t.test('logs of tasks', async (t) => {
       const pids = [...local.managers.values(), ...local.workers.values()]
         .filter(({ alive }) => alive)
         .map(({ pid }) => pid);
-      const before = pids.map(peakMiB);
+      const before = pids.map(getPeakMiB);
       const size = 300_000_000;
 
       await client.submit({ id: 'huge', run: sh(`head -c ${size} /dev/zero | tr '\\0' x`) });
@@ -225,7 +223,7 @@ t.test('logs of tasks', async (t) => {
       t.ok(read > 7 << 20 && read <= (8 << 20) + 65_536, `the end was there: ${read} bytes`);
 
       // A process that buffered the output would grow by 300 MB.
-      const grown = pids.map((pid, index) => peakMiB(pid) - (before[index] as number));
+      const grown = pids.map((pid, index) => getPeakMiB(pid) - (before[index] as number));
       t.ok(
         grown.every((more) => more < 120),
         `memory grew by ${grown.map(Math.round).join(', ')} MiB`,

@@ -511,8 +511,12 @@ interface DateLike {
   getTime(): number;
   setUTCMilliseconds(ms: number): number;
 }
+/** A value of Temporal, by its tag, because an application's compiler may not know Temporal. */
+interface TemporalLike {
+  readonly [Symbol.toStringTag]: `Temporal.${string}`;
+}
 /** The classes whose instances a step can return as they are. */
-type BuiltIn = DateLike | URL | RegExp | Error | ArrayBuffer | ArrayBufferView;
+type BuiltIn = DateLike | TemporalLike | URL | RegExp | Error | ArrayBuffer | ArrayBufferView;
 
 /** What a step keeps of an instance such as an ObjectId, whose `toJSON` returns no object. */
 interface StoredScalar<Written> {

@@ -1,7 +1,7 @@
 /**
  * Turns whatever a handler has thrown into the report that is stored with its task. The report has
  * a summary, and a *chain*: the thrown error, its `cause`, the cause of that, and so on. The errors
- * inside an AggregateError are called its *members*.
+ * inside an AggregateError or a SuppressedError are called its *members*.
  */
 
 import { types } from 'node:util';
@@ -195,8 +195,17 @@ function findStatus(error: unknown): number | undefined {
   return candidates.find((status) => Number.isInteger(status) && status >= 300 && status <= 599);
 }
 
+/**
+ * If a block throws, and the disposal of a `using` declaration throws too, JavaScript wraps both
+ * errors in a SuppressedError. The block's error is the first member.
+ */
+export function readMembers(error: unknown): unknown {
+  if (readProperty(error, 'name') !== 'SuppressedError') return readProperty(error, 'errors');
+  return [readProperty(error, 'suppressed'), readProperty(error, 'error')];
+}
+
 function getMembers(error: unknown): unknown[] {
-  const members = readProperty(error, 'errors');
+  const members = readMembers(error);
   if (!Array.isArray(members)) return [];
   // Validation errors have an `errors` field too, but it holds user data, which must not be stored.
   const isAggregate = readProperty(error, 'name') === 'AggregateError';

@@ -13,6 +13,7 @@ import { packageRoot } from '../../support/package-root.js';
  * error.
  */
 const SNIPPETS = `
+/// <reference lib="esnext.temporal" />
 import { batched, defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate-cluster';
 import type { ModelMessage, UIMessage } from 'ai';
 import * as v from 'valibot';
@@ -193,6 +194,8 @@ declare class Row { at: Date; save(): void }
 type Stored = { at: Date };
 type BuiltIns = { a: Date; b: bigint; c: undefined; d: Buffer; e: URL; f: RegExp; g: Error; h: Float32Array };
 true satisfies Becomes<BuiltIns, BuiltIns>;
+type Times = { a: Temporal.Instant; b: Temporal.PlainDate[]; c: Temporal.Duration; d: Float16Array };
+true satisfies Becomes<Times, Times>;
 true satisfies Becomes<void, void>;
 true satisfies Becomes<Map<string, Set<Row>>, Map<string, Set<Stored>>>;
 true satisfies Becomes<{ secret: string; toJSON(): Stored }, Stored>;

@@ -48,6 +48,7 @@ class ResultConverter {
     if (typeof part === 'bigint' && hasToJson(part)) return part.toJSON('');
     if (typeof part !== 'object' || part === null) return part;
     if (types.isBoxedPrimitive(part)) return part.valueOf();
+    if (JSON.isRawJSON(part)) return part;
 
     if (Buffer.isBuffer(part))
       throw this.#refuse('is a Buffer: convert it to base64, or return only the Buffer');

@@ -142,7 +142,11 @@ function createRestorer(part: Part, options: RestoreOptions): Restorer {
   if (part.kind === 'undefined') return () => undefined;
   if (part.kind === 'bigint') return (json) => BigInt(json as string);
   if (part.kind === 'dictionary') return (json) => Object.setPrototypeOf(json, null);
-  return (json) => KINDS[part.kind]?.restore(json as never);
+
+  const kind = KINDS[part.kind];
+  if (kind === undefined)
+    throw new TypeError(`this worker does not know the kind ${part.kind}, so upgrade the worker`);
+  return (json) => kind.restore(json as never);
 }
 
 function restoreSymbolKey(object: Fields, symbol: symbol): Fields {

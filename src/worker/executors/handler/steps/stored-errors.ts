@@ -13,7 +13,7 @@ import {
 } from '../../../../model/util/class-members.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ErrorClass } from '../../../../protocol/handlers.js';
-import { isError, MAX_MESSAGE_CHARS, readProperty } from '../../describe-thrown.js';
+import { isError, MAX_MESSAGE_CHARS, readMembers, readProperty } from '../../describe-thrown.js';
 import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../../errors.js';
 import { safeString } from '../../executor.js';
 import type { SecretMask } from '../../secret-mask.js';
@@ -41,7 +41,7 @@ export type StoredError =
        */
       readonly symbolMarks?: object;
       readonly cause?: StoredError;
-      /** The members of an AggregateError. */
+      /** The members of an AggregateError or a SuppressedError. */
       readonly errors?: readonly StoredError[];
     };
 
@@ -74,6 +74,7 @@ const KNOWN_CLASSES: readonly ErrorClass[] = [
   EvalError,
   RangeError,
   ReferenceError,
+  SuppressedError,
   SyntaxError,
   TypeError,
   URIError,
@@ -157,7 +158,7 @@ class ErrorCopier {
   #copyError(error: Error): StoredError {
     const copyText = (name: string, maxChars: number): string =>
       this.#mask.text(safeString(readProperty(error, name) ?? '').slice(0, maxChars));
-    const members = readProperty(error, 'errors');
+    const members = readMembers(error);
     const isAggregate =
       Array.isArray(members) && (error instanceof AggregateError || members.some(isError));
     const names = listFields(error).filter((name) => !STANDARD_FIELDS.has(name));
@@ -284,7 +285,13 @@ export function restoreError(
   for (const [key, value] of Object.entries(symbolMarks))
     Object.defineProperty(error, Symbol.for(key), { value, writable: true, configurable: true });
   if (cause) define({ cause: restoreInner(cause) });
-  if (errors) define({ errors: errors.map((member) => restoreInner(member)) });
+
+  const members = errors?.map((member) => restoreInner(member));
+  if (members === undefined) return error;
+  const [suppressed, ofDisposal] = members;
+  define(texts.name === 'SuppressedError'
+    ? { suppressed, error: ofDisposal }
+    : { errors: members });
 
   return error;
 }
@@ -362,7 +369,7 @@ export function listWrappedErrors(thrown: unknown): unknown[] {
   const found = [thrown];
   for (let index = 0; index < Math.min(found.length, MAX_ERRORS); index++) {
     const cause = readProperty(found[index], 'cause');
-    const members = readProperty(found[index], 'errors');
+    const members = readMembers(found[index]);
     if (cause != null) found.push(cause);
     if (Array.isArray(members)) found.push(...members.slice(0, MAX_ERRORS));
   }

@@ -192,7 +192,8 @@ class ValueSplitter {
 
     this.#addPart({ kind });
     if (types.isRegExp(value) && value.lastIndex > 0) this.#addPart({ lastIndex: value.lastIndex });
-    const fields = isBytes ? [] : Object.keys(value);
+    const areKeysContent = isBytes || kind === 'RawJSON';
+    const fields = areKeysContent ? [] : Object.keys(value);
     const lostEarlier = losses.get(value)?.lost ?? [];
     this.#addLoss(value, [...fields, ...lostEarlier, ...listSubclassMembers(value, kind)]);
     return Array.isArray(json) ? this.#copyFields(json, value) : json;

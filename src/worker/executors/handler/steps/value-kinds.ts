@@ -35,12 +35,41 @@ const VIEW_CLASSES: readonly BytesClass[] = [
   Int8Array,
   Int16Array,
   Int32Array,
+  Float16Array,
   Float32Array,
   Float64Array,
   BigInt64Array,
   BigUint64Array,
   DataView,
 ];
+
+/** The classes of Temporal whose own JSON loses nothing. */
+const TEMPORAL_CLASSES = [
+  'Instant',
+  'PlainDate',
+  'PlainDateTime',
+  'PlainMonthDay',
+  'PlainTime',
+  'PlainYearMonth',
+] as const;
+
+const defineTemporal = (name: (typeof TEMPORAL_CLASSES)[number]): Kind => ({
+  toJson: (value: { toJSON(): string }) => value.toJSON(),
+  restore: (json: string) => Temporal[name].from(json),
+});
+
+const DURATION_UNITS = [
+  'years',
+  'months',
+  'weeks',
+  'days',
+  'hours',
+  'minutes',
+  'seconds',
+  'milliseconds',
+  'microseconds',
+  'nanoseconds',
+] as const;
 
 /** By the name of the class. */
 export const KINDS: Readonly<Record<string, Kind>> = {
@@ -64,6 +93,25 @@ export const KINDS: Readonly<Record<string, Kind>> = {
     toJson: (set: Set<unknown>) => [...Set.prototype.values.call(set)],
     restore: (json: unknown[]) => new Set(json),
   },
+  RawJSON: {
+    toJson: ({ rawJSON }: { rawJSON: string }) => rawJSON,
+    restore: (json: string) => JSON.rawJSON(json),
+  },
+  ...Object.fromEntries(TEMPORAL_CLASSES.map((name) => [name, defineTemporal(name)])),
+  // A local time with an offset would be refused after a change of the time zone's rules.
+  ZonedDateTime: {
+    toJson: (time: Temporal.ZonedDateTime) =>
+      time.toJSON().replace(/^[^[]+/, `${time.toInstant()}`),
+    restore: (json: string) => Temporal.ZonedDateTime.from(json),
+  },
+  // The ISO text would turn 1,500 milliseconds into 1 second and 500 milliseconds.
+  Duration: {
+    toJson: (duration: Temporal.Duration) =>
+      Object.fromEntries(
+        DURATION_UNITS.filter((unit) => duration[unit] !== 0).map((unit) => [unit, duration[unit]]),
+      ),
+    restore: (json: object) => Temporal.Duration.from({ seconds: 0, ...json }),
+  },
   Buffer: defineBytes((buffer) => Buffer.from(buffer)),
   ArrayBuffer: defineBytes((buffer) => buffer),
   ...Object.fromEntries(
@@ -79,8 +127,14 @@ export function findKind(value: object): string | null {
   if (types.isSet(value)) return 'Set';
   if (Buffer.isBuffer(value)) return 'Buffer';
   if (types.isAnyArrayBuffer(value)) return 'ArrayBuffer';
+  if (JSON.isRawJSON(value)) return 'RawJSON';
 
   const tag = getTag(value);
   if (ArrayBuffer.isView(value)) return tag in KINDS ? tag : null;
+  // Node.js can be built without Temporal. A polyfill's value then counts as any other instance.
+  if (tag.startsWith('Temporal.') && 'Temporal' in globalThis) {
+    const name = tag.slice('Temporal.'.length);
+    return name in KINDS ? name : null;
+  }
   return tag === 'URL' && 'href' in value ? tag : null;
 }

@@ -31,7 +31,7 @@ export interface HostileReport {
 const VISITORS = 16;
 /** A client disconnects after this much silence. */
 const QUIET_MS = 100;
-/** After a half-close, a client waits longer, so that a slow manager's responses are seen too. */
+/** A patient or half-closed client waits longer, so that a slow manager's responses are seen too. */
 const PATIENT_MS = 2000;
 const POLL_MS = 200;
 const HEAP_SAMPLES = 10;
@@ -72,11 +72,11 @@ export async function runHostile(
     ).json()) as PeerIdentity;
 
     const responses: Record<string, number> = {};
-    const request = async (dice: RandomSource): Promise<void> => {
+    const request = async (dice: RandomSource, manner?: Manner): Promise<void> => {
       const sent = Array.from({ length: 1 + dice.below(3) }, () =>
         hostileRequest(dice, `127.0.0.1:${apiPort}`),
       );
-      const text = (await visit(dice, apiPort, Buffer.concat(sent))).toString('latin1');
+      const text = (await visit(dice, apiPort, Buffer.concat(sent), manner)).toString('latin1');
       for (const [, status = ''] of text.matchAll(/HTTP\/1\.1 (\d{3}) /g))
         responses[status] = (responses[status] ?? 0) + 1;
       if (/HTTP\/1\.1 50[^3] /.test(text))
@@ -129,9 +129,10 @@ export async function runHostile(
     await round('frames', 1, sendFrames);
     const grownMiB = (await heapMiB(address, pid)) - before;
 
-    // Conflicts are rare, and on a busy machine their visitors may leave before the commit.
+    // Conflicts are rare, and on a busy machine the usual visitors leave before the commit.
+    const requestPatiently = (dice: RandomSource) => request(dice, 'patient');
     for (let more = 1; more <= 3 && responses['409'] === undefined; more += 1)
-      await round('requests, to meet a conflict', 1, request, seed + more);
+      await round('requests, to meet a conflict', 1, requestPatiently, seed + more);
 
     const untilMs = performance.now() + LEAVING_MS;
     let left = await gauge(address, 'quorate_http_connections');
@@ -177,19 +178,23 @@ async function heapMiB(address: string, pid: number): Promise<number> {
 }
 
 /**
- * Sends the bytes in one or two pieces. Disconnects after the response, during it, or after a
- * half-close.
+ * When a visitor disconnects: after a half-close, after a short silence, at once, or when the first
+ * response has come.
  */
-function visit(dice: RandomSource, port: number, bytes: Buffer): Promise<Buffer> {
+type Manner = 'half' | 'wait' | 'abrupt' | 'patient';
+
+/** Sends the bytes in one or two pieces, and returns what has come back. */
+function visit(dice: RandomSource, port: number, bytes: Buffer, given?: Manner): Promise<Buffer> {
   const cut = dice.chance(0.2) ? dice.below(bytes.length) : bytes.length;
-  const manner = dice.one(['half', 'half', 'wait', 'abrupt'] as const);
+  const manner = given ?? dice.one(['half', 'half', 'wait', 'abrupt'] as const);
 
   return new Promise((resolve) => {
     const received: Buffer[] = [];
     const socket: Socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true });
     const leave = (): void => void socket.destroy();
-    socket.setTimeout(manner === 'half' ? PATIENT_MS : QUIET_MS, leave);
+    socket.setTimeout(manner === 'half' || manner === 'patient' ? PATIENT_MS : QUIET_MS, leave);
     socket.on('data', (data: Buffer) => received.push(data));
+    if (manner === 'patient') socket.once('data', leave);
     socket.on('error', leave);
     socket.on('end', leave);
     socket.on('close', () => resolve(Buffer.concat(received)));

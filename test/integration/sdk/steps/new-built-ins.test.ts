@@ -2,7 +2,7 @@
 import { Temporal as Polyfill } from 'temporal-polyfill';
 import { restoreParts } from '../../../../src/worker/executors/handler/steps/restored-values.js';
 import t from '../../../support/exact-tap.js';
-import { ONCE, start } from '../../../support/sdk/step-cluster.js';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
 
 const TIMES = [
   Temporal.Instant.from('2027-01-31T00:00:00.000000001Z'),
@@ -81,6 +81,24 @@ t.test("a polyfill's value keeps its text on a build of Node.js without Temporal
   }
 });
 
+t.test('a class that only an old polyfill of Temporal has keeps its text', async (t) => {
+  const zone = { [Symbol.toStringTag]: 'Temporal.TimeZone', toJSON: () => 'Europe/Berlin' };
+  const { submit, outcomeAfter } = await start(t);
+  await submit((_, { step }) => step('zone', () => Object.create(zone)));
+  t.equal(await outcomeAfter('1m'), 'Europe/Berlin');
+});
+
+t.test("a getter of a subclass of Temporal's date fails the task when it is read", async (t) => {
+  class DueDate extends Temporal.PlainDate {
+    get isLate(): boolean {
+      return true;
+    }
+  }
+  const { submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step }) => (await step('due', () => new DueDate(2027, 1, 1))).isLate);
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
+});
+
 t.test('a Float16Array stays a typed array', async (t) => {
   const { log, submit, outcomeAfter } = await start(t);
   await submit(async (_, { step }) => {
@@ -128,6 +146,17 @@ t.test("a step's SuppressedError keeps its class and both errors", async (t) => 
     return [error instanceof SuppressedError, `${error.suppressed}`, `${error.error}`];
   });
   t.same(await outcomeAfter('1m'), [true, 'TypeError: no such row', 'RangeError: cannot close']);
+});
+
+t.test('two failed disposals leave all three errors', async (t) => {
+  const { submit, outcomeAfter } = await start(t);
+  const inner = new SuppressedError(new Error('file'), 'no such row');
+  const fail = raise(new SuppressedError(new Error('socket'), inner));
+  await submit(async (_, { step }) => {
+    const { error, suppressed } = await step('read', fail, ONCE).catch((copy) => copy);
+    return [error.message, suppressed.error.message, suppressed.suppressed];
+  });
+  t.same(await outcomeAfter('1m'), ['socket', 'file', 'no such row']);
 });
 
 t.test("the task's error names what a SuppressedError wraps", async (t) => {

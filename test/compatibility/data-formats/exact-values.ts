@@ -1,4 +1,4 @@
-/** A waiting task whose steps hold every kind of value that JSON lacks. */
+/** A waiting task whose steps hold values that JSON lacks. */
 import { inspect } from 'node:util';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { HandlerContext } from '../../../src/protocol/handlers.js';

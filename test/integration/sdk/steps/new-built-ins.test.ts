@@ -128,11 +128,35 @@ t.test('raw JSON means the same in an input, a step, a checkpoint and a result',
   });
 });
 
-t.test('a kind that only a later release knows does not become undefined', async (t) => {
+function restore(kind: string, json: unknown): unknown {
   const options = { restoreError() {}, onLostPartRead() {}, onClassTested() {} };
-  t.throws(() => restoreParts('1.5', [{ kind: 'Decimal128', paths: [[]] }], options), {
-    message: /does not know the kind Decimal128/,
-  });
+  return restoreParts(json, [{ kind, paths: [[]] }], options);
+}
+
+// The fixtures of 0.14.0 lack these kinds, so only this test notices if a stored name changes.
+t.test('the stored names and forms of the new kinds can be read', async (t) => {
+  const stored = [
+    ['Instant', '2027-01-31T00:00:00.000000001Z'],
+    ['PlainDate', '2027-01-31'],
+    ['PlainDate', '2027-01-31[u-ca=hebrew]'],
+    ['PlainDateTime', '2027-01-31T09:30:00'],
+    ['PlainMonthDay', '02-29'],
+    ['PlainTime', '09:30:00'],
+    ['PlainYearMonth', '2027-01'],
+    ['ZonedDateTime', '2027-10-31T01:30:00Z[Europe/Berlin][u-ca=gregory]'],
+    ['ZonedDateTime', '1960-01-01T00:44:30Z[Africa/Monrovia]'],
+    ['Duration', { days: -1, milliseconds: -1500 }],
+    ['Duration', {}],
+  ] as const;
+  const times = stored.map(([kind, json]) => restore(kind, json) as object);
+
+  t.strictSame(times.map(describe), TIMES.map(describe));
+  t.strictSame(restore('Float16Array', 'AD4AQA=='), Float16Array.of(1.5, 2));
+  t.equal(JSON.stringify(restore('RawJSON', '1.10')), '1.10');
+});
+
+t.test('a kind that only a later release knows does not become undefined', async (t) => {
+  t.throws(() => restore('Decimal128', '1.5'), { message: /does not know the kind Decimal128/ });
 });
 
 const failTwice = () => {

@@ -2,7 +2,7 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { ResponseOf } from '../protocol/http.js';
 import type { JsonRoute } from '../protocol/routes.js';
-import { ApiError, type ApiInput, callApi } from './api.js';
+import { ApiError, type ApiInput, callApi, isTransient } from './api.js';
 
 export interface QueryState<Data> {
   /** The last response, or null before the first. It is kept while later requests fail. */
@@ -64,6 +64,9 @@ export function useQuery<Name extends JsonRoute>(
   return useLoader(load, input, everyMs);
 }
 
+/** How soon a failed request is repeated, if its next poll would come later. */
+const REPEAT_READ_MS = 5000;
+
 /**
  * Like `useQuery`, but calls `load`, which may make several requests. `load` must be the same
  * function in every render.
@@ -84,20 +87,31 @@ export function useLoader<Input, Data>(
     try {
       const response = await load(JSON.parse(key) as Input);
       if (sequence === latestRequest.current) setState({ key, response, error: null });
-    } catch (error) {
+    } catch (thrown) {
       if (sequence === latestRequest.current)
         setState((before) => ({
           key,
           response: before?.key === key ? before.response : null,
-          error: error as ApiError,
+          error: thrown as ApiError,
         }));
     }
   }, [load, key]);
 
   usePolling(refresh, everyMs);
+
+  // With a slow poll, one lost response would otherwise leave a part of the page empty for long.
+  const error = state?.key === key ? state.error : null;
+  useEffect(() => {
+    if (error === null || !isTransient(error) || everyMs <= REPEAT_READ_MS) return;
+    const timer = window.setTimeout(() => {
+      if (!document.hidden) void refresh();
+    }, REPEAT_READ_MS);
+    return () => clearTimeout(timer);
+  }, [error, everyMs, refresh]);
+
   return {
     response: state?.key === key ? state.response : null,
-    error: state?.key === key ? state.error : null,
+    error,
     refresh: () => void refresh(),
   };
 }

@@ -36,7 +36,11 @@ export function Timeline({
   const [cursor, setCursor] = useState<string>();
   const mayHaveSteps = exists && runOf(task).type === 'handler';
   const input = { params: { id: task.id }, query: { limit: PAGE_SIZE, cursor } };
-  const { response, refresh } = useQuery('listCheckpoints', mayHaveSteps ? input : null, POLL_MS);
+  const { response, error, refresh } = useQuery(
+    'listCheckpoints',
+    mayHaveSteps ? input : null,
+    POLL_MS,
+  );
   useEffect(() => void refresh(), [task.revision]);
   // A checkpoint records a step, wait or signal of the handler.
   const {
@@ -62,6 +66,9 @@ export function Timeline({
 
   return (
     <Section title="Timeline" aside={summarize(task, finishedSteps, rows)}>
+      {response === null && error !== null && (
+        <p>The steps and waits could not be loaded: {error.message}</p>
+      )}
       <OpenWaits
         id={task.id}
         waits={openWaits}

@@ -34,6 +34,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await t.test('programs, containers, workflows, services', (t) => checkKinds(t, demo, show));
     await t.test('no retry that would be refused', (t) => checkRefusedRetries(t, demo, show));
     await t.test('signals', (t) => checkSignals(t, demo, show));
+    await t.test('steps whose response is lost', (t) => checkLostSteps(t, show, page));
     await t.test('steps and waits', (t) => checkSteps(t, demo, show));
     await t.test('tokens', (t) => checkTokens(t, demo));
   } finally {
@@ -81,6 +82,21 @@ async function checkSignals(t: Test, { client }: Demo, show: Show): Promise<void
   await steps.waitFor();
   t.match(await steps.innerText(), /packed.*signal.*\{"box":7\}/s);
   t.match(await steps.innerText(), /Signals that were sent but not used: "packed"\./);
+}
+
+async function checkLostSteps(t: Test, show: Show, page: Page): Promise<void> {
+  const requests = /\/checkpoints\b/;
+  await page.route(requests, (route) => route.abort());
+  try {
+    await show('order-1042');
+    await page.getByText('could not be loaded: the manager does not respond').waitFor();
+  } finally {
+    await page.unroute(requests);
+  }
+
+  // The regular poll comes only after 30 s.
+  await button(page, 'Send signal').waitFor({ timeout: 25_000 });
+  t.ok(await isAbsent(page.getByText('could not be loaded')));
 }
 
 async function checkSteps(t: Test, demo: Demo, show: Show): Promise<void> {

@@ -9,7 +9,7 @@ import {
   isInstance,
   listClassMembers,
 } from '../../model/util/class-members.js';
-import { isLargeBigInt, ParsedJson } from '../../model/util/json-numbers.js';
+import { isLargeBigInt, ParsedJson, RawNumber } from '../../model/util/json-numbers.js';
 import { InvalidInputError } from '../../protocol/handlers.js';
 
 export interface CheckOptions {
@@ -48,6 +48,7 @@ export function explainNonJson(
 /** `levels` is how much deeper the value may be nested. */
 function findNonJson(value: unknown, levels: number, isLoose: boolean): NonJson | null {
   if (value instanceof ParsedJson) return findNonJson(value.value, levels, isLoose);
+  if (value instanceof RawNumber) return null;
   const kind = describeNonJson(value, isLoose);
   if (kind !== null) return { path: '', kind };
   if (typeof value !== 'object' || value === null) return null;

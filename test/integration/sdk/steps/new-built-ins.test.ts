@@ -133,7 +133,7 @@ function restore(kind: string, json: unknown): unknown {
   return restoreParts(json, [{ kind, paths: [[]] }], options);
 }
 
-// The fixtures of 0.14.0 lack these kinds, so only this test notices if a stored name changes.
+// Histories store these names, and no fixture contains them.
 t.test('the stored names and forms of the new kinds can be read', async (t) => {
   const stored = [
     ['Instant', '2027-01-31T00:00:00.000000001Z'],

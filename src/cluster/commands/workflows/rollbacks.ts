@@ -5,6 +5,7 @@
  * after a failure, and another member has succeeded, a retry needs the choice `afterRollback`.
  *
  * A member that only reacts to failures, such as a refund that has failed itself, needs no choice.
+ * The failed run of that refund may have paid the money back, so that run counts after a retry too.
  *
  * Rules: docs/guides/workflows.md.
  */
@@ -79,22 +80,27 @@ function findCachedRollback(reader: Reader, workflow: Task): Rollback | null {
 
 function findRollback(reader: Reader, workflow: Task): Rollback | null {
   const members = [...listMembers(reader, workflow, 0)].flatMap(({ task }) => task ?? []);
-  const rollbacks = members.filter(
-    (task) => hasCondition(task, ['ranAndFailed', 'always']) && hasBegun(reader, task),
-  );
+  const rollbacks = members
+    .filter((task) => hasCondition(task, ['ranAndFailed', 'always']))
+    .filter((task) => hasBegun(reader, task) || hasAttemptSince(reader, task, 0));
   const reactions = findReactions(members, rollbacks);
 
-  const firstFailureSeq = members
+  const [firstFailure] = members
     .filter((task) => hasFailed(task) && !reactions.has(task.id))
-    .reduce((first, { status }) => Math.min(first, status.finishedSeq), Infinity);
-  if (firstFailureSeq === Infinity) return null;
+    .sort((a, b) => a.status.finishedSeq - b.status.finishedSeq);
+  if (firstFailure === undefined) return null;
 
   const successes = members.filter(hasSuccess);
-  const rollback = rollbacks.find(({ id, status }) => {
-    const isAfterFailure = status.finishedAt === null || status.finishedSeq > firstFailureSeq;
-    return isAfterFailure && successes.some((other) => other.id !== id);
-  });
+  const rollback = rollbacks.find(
+    (task) =>
+      hasRunAfter(reader, task, firstFailure) && successes.some((other) => other.id !== task.id),
+  );
   return rollback === undefined ? null : { id: rollback.id, reactions };
+}
+
+function hasRunAfter(reader: Reader, task: Task, { status: failure }: Task): boolean {
+  if (!hasBegun(reader, task)) return hasAttemptSince(reader, task, failure.finishedAt ?? 0);
+  return task.status.finishedAt === null || task.status.finishedSeq > failure.finishedSeq;
 }
 
 /** A fallback also reacts to a failure, but it is ordinary work if a rollback has followed it. */
@@ -119,6 +125,22 @@ function hasBegun({ state: { graph } }: Reader, task: Task): boolean {
   const array = graph.workflows.get(task.id);
   if (array === undefined) return getEnding(task).hasRun;
   return array.record.ran > 0 || [...array.members].some(({ isActive }) => isActive);
+}
+
+/** A retry makes a task look as if it had not begun, but keeps the list of its attempts. */
+function hasAttemptSince(reader: Reader, task: Task, sinceMs: number): boolean {
+  const { attempts, retriedAt } = task.status;
+  if (task.options.kind !== 'workflow')
+    return attempts.some(({ finishedAt }) => finishedAt !== null && finishedAt >= sinceMs);
+
+  // PERF: an array that still waits for its dependencies has no elements to look for.
+  const hasElements = retriedAt > 0 || !!reader.state.graph.workflows.get(task.id)?.members.size;
+  return (
+    hasElements &&
+    listMembers(reader, task, 0).some(
+      ({ task: element }) => element !== null && hasAttemptSince(reader, element, sinceMs),
+    )
+  );
 }
 
 const hasFailed = (task: Task): boolean =>

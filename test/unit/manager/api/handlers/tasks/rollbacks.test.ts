@@ -7,12 +7,12 @@ import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/t
 const REFUSED = { code: 'retryRejected', message: /order:refund has run .* --after-rollback/ };
 
 /** The charge has succeeded, and the shipping has failed. */
-async function open(on = 'ranAndFailed', options = {}, ship = {}) {
+async function open(on = 'ranAndFailed', options = {}, ship = {}, refundOptions = {}) {
   const story = await openStory(options);
   const tasks = [
     { id: 'charge', run },
     { id: 'ship', run, dependsOn: ['charge'], ...ship },
-    { id: 'refund', run, queue: 'refunds', dependsOn: [{ id: 'ship', on }] },
+    { id: 'refund', run, queue: 'refunds', dependsOn: [{ id: 'ship', on }], ...refundOptions },
   ];
   await story.call('pause', { body: { queue: 'refunds' } });
   await story.call('submitWorkflow', { body: { id: 'order', tasks } });
@@ -21,7 +21,7 @@ async function open(on = 'ranAndFailed', options = {}, ship = {}) {
 
   const refund = async (state: 'running' | 'succeeded' | 'failed' = 'succeeded') => {
     await story.call('resume', { body: { queue: 'refunds' } });
-    await story.report('order:refund', state);
+    await story.report('array' in refundOptions ? 'order:refund:0' : 'order:refund', state);
   };
   const retry = (id: string, query = {}) => story.call('retryTask', { params: { id }, query });
   return { ...story, refund, retry };
@@ -78,6 +78,56 @@ t.test('a rollback counts while it runs, and after it has failed', async (t) => 
   await report('order:refund', 'failed');
   await t.rejects(retry('order'), REFUSED);
   await t.resolves(retry('order:refund'), 'the refund itself may run again');
+});
+
+for (const [kind, refundOptions] of [
+  ['task', {}],
+  ['array', { array: { from: 0, to: 0 } }],
+] as const)
+  for (const [when, options] of [
+    ['', {}],
+    [', also during an upgrade', DURING_UPGRADE],
+  ] as const)
+    t.test(`a failed rollback (${kind}) still counts after its own retry${when}`, async (t) => {
+      const story = await open('ranAndFailed', options, {}, refundOptions);
+      const { refund, retry, call, failOver, getStatus } = story;
+      await refund('failed');
+      await call('pause', { body: { queue: 'refunds' } });
+      await retry('order:refund');
+      await failOver();
+
+      await t.rejects(retry('order:ship'), REFUSED);
+      await t.rejects(retry('order'), REFUSED);
+      t.match(await call('retryTasks', { body: { filter: { state: 'failed' } } }), { changed: 0 });
+
+      await call('cancelTask', { params: { id: 'order:refund' }, body: {} });
+      await story.sim.until(() => getStatus('order').finishedAt !== null, 'the order ends');
+      await t.rejects(retry('order:ship'), REFUSED, 'a cancel of that retry changes nothing');
+      await t.resolves(retry('order:ship', { afterRollback: true }));
+    });
+
+t.test(
+  'a rollback from before an accepted retry does not count for the next failure',
+  async (t) => {
+    const { refund, retry, report, call } = await open();
+    await refund();
+    await call('pause', { body: { queue: 'refunds' } });
+    await retry('order', { afterRollback: true });
+
+    await report('order:ship', 'failed');
+    await t.resolves(retry('order:ship'));
+  },
+);
+
+t.test('a retried element counts while the other elements have not begun', async (t) => {
+  const array = { from: 0, to: 1, maxParallel: 1 };
+  const { refund, retry, report, call } = await open('ranAndFailed', {}, {}, { array });
+  await refund('running');
+  await call('pause', { body: { queue: 'refunds' } });
+  await report('order:refund:0', 'failed');
+  await retry('order:refund:0');
+
+  await t.rejects(retry('order:ship'), REFUSED);
 });
 
 t.test('an allowed failure and an element of an array are refused too', async (t) => {

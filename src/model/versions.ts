@@ -140,7 +140,7 @@ export const RULES = {
   chunkMarks: 11,
   /** A rule of a task: while undos are open, an irreversible step needs an `undo` of its own. */
   undoOfIrreversibleSteps: 11,
-  /** A rule of a task: the `undo` of an irreversible step precedes those of its parallel steps. */
+  /** A rule of a task: the `undo` of an irreversible step that has not succeeded runs first. */
   irreversibleUndosFirst: 11,
   /** The retry of a parent or workflow does not continue a saga that was cancelled by force. */
   forcedCancelsStay: 11,

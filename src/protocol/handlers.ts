@@ -79,8 +79,8 @@ export interface StepOptions<Value = unknown> {
    * that the task has begun so far will be undone. A cancel or a deadline does not abort the step's
    * `signal`. If the step fails or has not begun, the task is undone as usual.
    *
-   * A step that fails may still have had its effect. So if earlier steps have an `undo`, this step
-   * needs one too, which can throw to prevent the others, or can be empty.
+   * A step that fails may still have had its effect. So if other steps have an `undo`, this step
+   * needs one too. That `undo` runs first, and can throw to prevent the others, or can be empty.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly irreversible?: boolean;

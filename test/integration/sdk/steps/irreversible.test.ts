@@ -340,17 +340,89 @@ for (const hasUndo of [true, false])
       else t.same(outcome, [['failed', 'outstanding'], ['charge']]);
     });
 
-t.test('a step that follows the failure of an irreversible step is undone first', async (t) => {
-  const { log, submit, work, stateAfter } = await startSaga(t);
+/** In each of these orders, the charge begins only after the shipping has failed. */
+const LATE_CHARGES: Record<string, Order> = {
+  'a slow parallel branch': (context, { cluster, work }, options) =>
+    Promise.allSettled([
+      context.step('ship', refuse, options),
+      context.step('tax', () => cluster.sleep('10s')).then(() => work(context, 'charge')),
+    ]),
+  'a parallel branch after a replay': (context, { work }, options) =>
+    Promise.allSettled([
+      context.step('ship', refuse, options),
+      context.sleep('wait', '1h').then(() => work(context, 'charge')),
+    ]),
+  'a catch block': (context, { work }, options) =>
+    context.step('ship', refuse, options).catch(() => work(context, 'charge')),
+};
+for (const [place, order] of Object.entries(LATE_CHARGES))
+  for (const hasUndo of [true, false])
+    t.test(`a failed step prevents the refund of ${place} (undo: ${hasUndo})`, async (t) => {
+      const story = await startSaga(t);
+      const { cluster, client, log, submit, undo, stateAfter } = story;
+      let options: object = { ...WITHOUT_UNDO, ...(hasUndo && { undo: refuse }) };
+      await submit((_, context) => order(context, story, options).then(refuse));
+
+      await cluster.advance('5s');
+      if (place.includes('replay')) await cluster.loseWorker();
+      t.same([await stateAfter('2h'), log], [['failed', 'outstanding'], ['charge']]);
+
+      options = { ...WITHOUT_UNDO, undo: undo('ship') };
+      await client.retry('main');
+      t.same(await stateAfter('1m'), ['failed', 'done']);
+      t.same(log, ['charge', '-ship', '-charge']);
+    });
+
+t.test(
+  'a failed step prevents no refund once another irreversible step has succeeded',
+  async (t) => {
+    const { log, submit, work, stateAfter } = await startSaga(t);
+    await submit(async (_, context) => {
+      await context
+        .step('courier', refuse, WITHOUT_UNDO)
+        .catch(() => ship(context, log, WITHOUT_UNDO));
+      await work(context, 'insure').then(refuse);
+    });
+
+    t.same(await stateAfter('1m'), ['failed', undefined]);
+    t.same(log, ['ship', 'insure', '-insure']);
+  },
+);
+
+for (const hasUndo of [true, false])
+  t.test(
+    `a finished step that a deploy makes irreversible keeps its place (undo: ${hasUndo})`,
+    async (t) => {
+      const { cluster, log, effect, submit, work, undo, stateAfter } = await startSaga(t);
+      let options = {};
+      await submit(async (_, context) => {
+        await context.step('print', effect('print'), options);
+        await context.sleep('wait', '1h');
+        await context.step('mail', refuse, IRREVERSIBLE).catch(() => work(context, 'charge'));
+        refuse();
+      });
+      await cluster.advance('1m');
+
+      options = { ...WITHOUT_UNDO, ...(hasUndo && { undo: undo('print') }) };
+      await cluster.loseWorker();
+      t.same(await stateAfter('2h'), ['failed', 'done']);
+      t.same(log, ['print', 'charge', '-charge', ...(hasUndo ? ['-print'] : [])]);
+    },
+  );
+
+t.test('a step whose success is not stored yet prevents no later refund', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
   await submit(async (_, context) => {
-    await work(context, 'charge');
-    await context
-      .step('ship', refuse, { irreversible: true, undo: refuse })
-      .catch(() => work(context, 'voucher').then(refuse));
+    const taxed = context.step('tax', () => cluster.sleep('1s'));
+    await Promise.all([
+      context.step('ship', () => taxed, WITHOUT_UNDO),
+      taxed.then(() => work(context, 'charge')),
+    ]);
+    refuse();
   });
 
-  t.same(await stateAfter('1m'), ['failed', 'outstanding']);
-  t.same(log, ['charge', 'voucher', '-voucher']);
+  t.same(await stateAfter('1m'), ['failed', undefined]);
+  t.same(log, ['charge', '-charge']);
 });
 
 t.test('a deploy that removes a failed irreversible step refunds nothing', async (t) => {

@@ -7,14 +7,14 @@
  * Two such steps still run: a step that may be the empty step after protected children
  * (docs/guides/sagas.md#child-tasks), and a step that has had a try already. They
  * get an `undo` that fails, so that their failure leaves the undoing outstanding. So does a step that
- * is already under way when a parallel branch declares the first `undo`.
+ * is under way, or has failed, when the handler declares its first `undo`.
  */
 import { MAX_ENTRIES } from '../../../../model/steps/history.js';
 import { hasTaskRule } from '../../../../model/steps/task-rules.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { codedError, NonRetryableError } from '../../errors.js';
 import type { Call } from './calls.js';
-import { type Replay, toKey, type Undoable } from './replay.js';
+import { type Replay, type StoredCall, toKey, type Undoable } from './replay.js';
 
 const ADVICE =
   'Give the step an undo that throws if the step has had its effect. If a failure of the step never has an effect, write undo: () => {}. Then retry the task';
@@ -39,13 +39,17 @@ export function mayRunWithoutUndo({ key, isCancellable }: Call, { calls }: Repla
 }
 
 /**
- * Undos run in the reverse order of these places. An irreversible step takes the place of its end, so
- * that its `undo` can prevent the refund of a parallel step that has begun in the meantime.
+ * Undos run in the reverse order of these places. An irreversible step that has not succeeded comes
+ * first, so that its `undo` can prevent every refund. That includes the steps that began after its
+ * failure, because a slow parallel branch cannot be told from a `catch` block.
  */
 export function getUndoPlace(name: string, undoable: Undoable, { calls }: Replay): number {
-  if (!undoable.isIrreversible) return undoable.index;
-  return calls.get(toKey(name))?.outcome?.index ?? MAX_ENTRIES + undoable.index;
+  const comesFirst = undoable.isIrreversible && !hasSucceeded(calls.get(toKey(name)));
+  return comesFirst ? MAX_ENTRIES + undoable.index : undoable.index;
 }
+
+export const hasSucceeded = (step: StoredCall | undefined): boolean =>
+  step?.outcome?.entry.kind === 'step';
 
 export function stopUndoing(): never {
   throw new NonRetryableError(

@@ -45,6 +45,8 @@ interface Run extends SharedRun {
   readonly stream: StreamWriter;
   /** Returns false while the step's `undoable` or `irreversible` entry has yet to be stored (undos.ts). */
   declareUndo(call: Call): boolean;
+  onTry(call: Call): void;
+  onIrreversibleDone(call: Call): void;
   /** Whether the handler has failed for good, and the task will be undone. */
   isUndoingDue(): boolean;
   /** A body has ended, or a retry may begin. */
@@ -103,11 +105,6 @@ export class Bodies {
 
   get isRunning(): boolean {
     return this.#running.size > 0;
-  }
-
-  /** Whether the step is running, or waits for its next try. */
-  isUnderWay(call: Call): boolean {
-    return this.#running.has(call) || this.#replay.calls.get(call.key)?.isInBackoff === true;
   }
 
   /** Whether the run was stopped or aborted. */
@@ -282,6 +279,7 @@ export class Bodies {
     const hasNewTimeout = this.backoffs.onTry(call);
     if (hasNewTimeout) this.#hasFinishedStep = false;
     this.#running.add(call);
+    this.#run.onTry(call);
     cancelWatch.onBodyStart(scope);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
 
@@ -304,7 +302,7 @@ export class Bodies {
       if (scope.isRefused || host.hasNoticedStop()) {
         this.outcomes = 'incomplete';
       } else {
-        if (isIrreversible) this.#run.writer.append(call, { kind: 'irreversibleDone' });
+        if (isIrreversible) this.#run.onIrreversibleDone(call);
         this.#storeValue(call, value, attempt, getElapsedMs(), scope);
       }
     } catch (error) {

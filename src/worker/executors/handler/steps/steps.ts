@@ -172,6 +172,8 @@ export class Steps {
       ...shared,
       stream,
       declareUndo: (call) => this.#undos.declareIrreversible(call) && this.#undos.declare(call),
+      onTry: (call) => this.#undos.onTry(call),
+      onIrreversibleDone: (call) => this.#undos.onIrreversibleDone(call),
       isUndoingDue: () => this.#undos.isDue,
       onChange: () => {
         // While a write is under way, `onIdle` will schedule the next turn.

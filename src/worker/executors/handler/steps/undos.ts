@@ -27,6 +27,7 @@ import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } f
 import {
   findOpenUndo,
   getUndoPlace,
+  hasSucceeded,
   lacksOwnUndo,
   mayRunWithoutUndo,
   stopUndoing,
@@ -61,6 +62,8 @@ export class Undos {
   readonly #run: Run;
   /** The steps for which this run has appended an `undoable` entry. */
   readonly #declared = new Set<string>();
+  /** The irreversible steps without an `undo` that have begun a try, and have not succeeded. */
+  readonly #unguarded = new Set<Call>();
   /** The calls with an `undo` that the replay has reached, and their async contexts, by name. */
   readonly #reached = new Map<string, { call: Call; context: AsyncResource }>();
   /** The steps of the replay that have no stored outcome, and so will never get an answer. */
@@ -155,12 +158,23 @@ export class Undos {
 
   /** An irreversible step may have begun without an `undo`, because there was nothing to undo yet. */
   #guardIrreversibleSteps(): void {
-    const { open, bodies } = this.#run;
-    for (const call of open.values()) {
-      if (!lacksOwnUndo(call, this.#host.assignment) || !bodies.isUnderWay(call)) continue;
+    for (const call of this.#unguarded) {
+      if (this.#replay.isKept(call.name)) continue;
       call.undo = stopUndoing;
       this.#appendUndoable(call);
     }
+    this.#unguarded.clear();
+  }
+
+  /** A step begins a try, or an earlier run has tried the step without success. */
+  onTry(call: Call): void {
+    if (lacksOwnUndo(call, this.#host.assignment)) this.#unguarded.add(call);
+  }
+
+  /** The body of an irreversible step has succeeded. */
+  onIrreversibleDone(call: Call): void {
+    this.#unguarded.delete(call);
+    this.#run.writer.append(call, { kind: 'irreversibleDone' });
   }
 
   #appendUndoable(call: Call): void {
@@ -178,9 +192,13 @@ export class Undos {
     this.#unreachedKeys.delete(call.key);
     if (lacksOwnUndo(call, this.#host.assignment) && this.#replay.undoable.has(call.name))
       call.undo = stopUndoing;
+
+    const stored = this.#replay.calls.get(call.key);
+    if (stored !== undefined && !hasSucceeded(stored)) this.onTry(call);
     if (call.undo === undefined) return;
+
     // A deploy may have added the `undo` to a step that has begun already.
-    if (this.#replay.calls.has(call.key)) this.declare(call);
+    if (stored !== undefined) this.declare(call);
     if (this.#replay.isUndoRun)
       this.#reached.set(call.name, { call, context: new AsyncResource('Undo') });
   }
@@ -275,7 +293,7 @@ export class Undos {
     for (const [name, step] of undoable) {
       const index = getUndoPlace(name, step, this.#replay);
       const isLater = next === null || index > next.index;
-      const isDue = isLater && calls.get(step.undoKey)?.outcome?.entry.kind !== 'step';
+      const isDue = isLater && !hasSucceeded(calls.get(step.undoKey));
       if (isDue && accepts(name)) next = { name, index };
     }
     return next?.name ?? null;

@@ -9,7 +9,8 @@ import { must } from '../../model/util/invariant.js';
 import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { MAX_NAMED_RETRIES } from '../../protocol/routes/tasks.js';
-import type { RetriedTask } from '../../protocol/schemas/tasks.js';
+import type { RetriedTask, TaskRejection } from '../../protocol/schemas/tasks.js';
+import { EXIT } from '../../terminal/exit.js';
 import { colorizeState, print, printStderr } from '../../terminal/output.js';
 import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.js';
 import {
@@ -62,6 +63,7 @@ export const RETRY: TaskAction<Flags> = {
   act: async (client, taskId, flags) => {
     const task = await client.retry(taskId, toOptions(flags));
     printDependents(task.dependents ?? [], flags);
+    reportRejected(task.rejectedDependents ?? []);
     return task;
   },
   line: formatOutcome,
@@ -80,6 +82,15 @@ function printDependents(ids: readonly string[], flags: Flags): void {
     : 'ended because of it, and need a retry of their own or --dependents';
   const shown = ids.length > MAX_SHOWN ? [...ids.slice(0, MAX_SHOWN), '...'] : ids;
   printStderr(`${heading}: ${shown.join(', ')}`);
+}
+
+/** The named task has been retried, so the command prints that task, and fails only at its end. */
+function reportRejected(rejected: readonly TaskRejection[]): void {
+  if (rejected.length === 0) return;
+  for (const { id, detail } of rejected.slice(0, MAX_SHOWN))
+    printStderr(`${id} was not tried again: ${detail}`);
+  if (rejected.length > MAX_SHOWN) printStderr('more tasks were not tried again');
+  process.exitCode = EXIT.failed;
 }
 
 /** Requests side by side could overtake each other, so the ids of a batch share one request. */

@@ -475,11 +475,21 @@ const ALL_VIEW_FIELDS: Type.TProperties = {
 };
 export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object(ALL_VIEW_FIELDS));
 
+const TaskRejectionSchema = Type.Object({
+  id: Type.String(),
+  code: Type.String(),
+  detail: Type.String(),
+});
+export type TaskRejection = Static<typeof TaskRejectionSchema>;
+
 /**
  * A task after its retry. `dependents` has the ids of up to 1000 tasks that had ended because of
- * it.
+ * it. If those tasks were to be retried too, `rejectedDependents` has the first 100 that were not.
  */
-export type RetriedTask = TaskView & { dependents?: string[] };
+export type RetriedTask = TaskView & {
+  dependents?: string[];
+  rejectedDependents?: TaskRejection[];
+};
 export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
   Type.Object({
     ...ALL_VIEW_FIELDS,
@@ -487,6 +497,11 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
       Type.Array(Type.String(), {
         description:
           'Up to 1000 tasks that had ended because of this task, or because of the same root cause',
+      }),
+    ),
+    rejectedDependents: Type.Optional(
+      Type.Array(TaskRejectionSchema, {
+        description: 'With `dependents=retry`: the first 100 dependents that could not be retried',
       }),
     ),
   }),
@@ -551,10 +566,9 @@ export const BulkProgressSchema = Type.Object({
     description: 'How many tasks have been changed in all calls so far',
   }),
   rejectedCount: Type.Integer(),
-  rejected: Type.Array(
-    Type.Object({ id: Type.String(), code: Type.String(), detail: Type.String() }),
-    { description: 'The first 100 tasks that could not be changed' },
-  ),
+  rejected: Type.Array(TaskRejectionSchema, {
+    description: 'The first 100 tasks that could not be changed',
+  }),
   leftOut: Type.Optional(
     Type.Array(Type.String(), {
       description:

@@ -168,3 +168,26 @@ t.test('a release with a bug between two steps ships no order that is refunded',
   t.ok(hit.length > 0, `of ${ids.length} orders, ${hit.length} met the bug`);
   t.comment(`${refunded.length} orders were refunded`);
 });
+
+t.test('--dependents names an order that has been refunded, and fails', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+  const { client } = cluster;
+  const file = join(temporary(t), 'order.yaml');
+  writeFileSync(
+    file,
+    `tasks:
+  - { id: charge, run: ['true'] }
+  - { id: ship, run: ['true'], dependsOn: [charge, stock] }
+  - { id: refund, run: ['true'], dependsOn: [{ id: ship, on: always }] }
+`,
+  );
+  await cluster.cli('submit', '--id', 'stock', '--max-attempts', '1', '--', 'false');
+  t.match(await cluster.cli('submit', '--id', 'order', '--file', file), { code: 0 });
+  await client.waitFor('order');
+
+  t.match(await cluster.cli('retry', 'stock', '--dependents'), {
+    code: 1,
+    stdout: /^stock /,
+    stderr: /order:ship was not tried again: .*--after-rollback/,
+  });
+});

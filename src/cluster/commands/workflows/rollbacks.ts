@@ -13,6 +13,7 @@
 import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Condition, Task } from '../../../model/task.js';
+import { hasRule } from '../../../model/versions.js';
 import {
   AFTER_ROLLBACK_FLAG,
   conditionOf,
@@ -50,9 +51,13 @@ export function checkRollback(
   const name = command.scope === undefined ? rollback.id : 'a rollback or cleanup';
   return rejected(
     task.id,
-    `${name} has run after the failure, and may have undone the work of members that a retry does not repeat. Submit the workflow again, or retry with ${AFTER_ROLLBACK_FLAG} (afterRollback in the SDK) if that work still exists`,
+    `${name} has run after the failure, and may have undone the work of members that a retry does not repeat. If that work still exists, or if the retried members do not need it, retry with ${AFTER_ROLLBACK_FLAG} (afterRollback in the SDK). Otherwise, submit the workflow again`,
   );
 }
+
+/** The leader makes the check that `apply` leaves out until an upgrade is finished. */
+export const checkRollbackDuringUpgrade: typeof checkRollback = (reader, task, command) =>
+  hasRule(reader.state, 'retriesAfterRollback') ? null : checkRollback(reader, task, command);
 
 function runsWorkAgain(task: Task, command: CommandOf<'retry'>): boolean {
   if (task.status.finishedAt === null) return task.options.kind === 'workflow';

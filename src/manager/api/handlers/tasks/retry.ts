@@ -3,13 +3,11 @@
  * then the search for the tasks that had ended because of it (workflows/cascades.ts).
  */
 
-import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.js';
+import { checkRollbackDuringUpgrade } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { CommandOf, Outcome } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Call } from '../../../../model/repeated-call.js';
-import type { Task } from '../../../../model/task.js';
-import { hasRule } from '../../../../model/versions.js';
 import { getCause } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
@@ -22,7 +20,7 @@ import type { HandlersOptions } from '../options.js';
 import { proposeOne, requireSuccess, withCaller } from '../propose.js';
 import { requireTask } from '../read-consistency.js';
 import { findRecordedCall, identifyCall } from '../repeated-calls.js';
-import { listOrRetryDependents } from '../workflows/cascades.js';
+import { type Dependents, listOrRetryDependents } from '../workflows/cascades.js';
 import { readTaskView } from './view.js';
 
 /** A retry whose command has been accepted, or whose task had succeeded already. */
@@ -35,18 +33,21 @@ interface Begun {
 
 export function retryHandlers({ replica }: HandlersOptions) {
   /** The calls that are still busy with the dependents of a retried task, by their keys. */
-  const cascades = new Map<string, Promise<string[]>>();
+  const cascades = new Map<string, Promise<Dependents>>();
 
   /** A long cascade can outlast its try. The repeat must not retry the same tasks beside it. */
-  function joinOrBegin(call: Call | undefined, begin: () => Promise<string[]>): Promise<string[]> {
+  function joinOrBegin(
+    call: Call | undefined,
+    begin: () => Promise<Dependents>,
+  ): Promise<Dependents> {
     if (call === undefined) return begin();
     const cascade = cascades.get(call.key) ?? begin().finally(() => cascades.delete(call.key));
     cascades.set(call.key, cascade);
     return cascade;
   }
 
-  /** Returns the ids of the dependents, which are retried too if the command says so. */
-  async function finishRetry(begun: Begun, caller: Caller | null): Promise<string[]> {
+  /** Returns the dependents, which are retried too if the command says so. */
+  async function finishRetry(begun: Begun, caller: Caller | null): Promise<Dependents> {
     const { command, outcome, cause } = begun;
     const { taskId, call, afterRollback } = command;
     const retriesDependents = command.dependents === true;
@@ -66,7 +67,7 @@ export function retryHandlers({ replica }: HandlersOptions) {
 
     // A task that has succeeded is no error if dependents were retried: an earlier retry of the
     // task may have left them out.
-    const hasRetriedDependents = retriesDependents && dependents.length > 0;
+    const hasRetriedDependents = retriesDependents && dependents.ids.length > 0;
     if (!hasRetriedDependents) requireSuccess(outcome, { replica, command, caller });
     return dependents;
   }
@@ -78,8 +79,12 @@ export function retryHandlers({ replica }: HandlersOptions) {
       const begun = await beginRetry(replica, id, query, context);
 
       const view = readTaskView(replica, caller, requireTask(replica, id, caller));
-      const dependents = await finishRetry(begun, caller);
-      return dependents.length === 0 ? view : { ...view, dependents };
+      const { ids, rejected } = await finishRetry(begun, caller);
+      return {
+        ...view,
+        ...(ids.length > 0 && { dependents: ids }),
+        ...(rejected.length > 0 && { rejectedDependents: rejected }),
+      };
     },
 
     retryNamedTasks: async ({ body: { ids, ...choices } }, context) => {
@@ -100,7 +105,7 @@ export function retryHandlers({ replica }: HandlersOptions) {
         try {
           if (result.status === 'rejected') throw result.reason;
           const { begun, state } = result.value;
-          results.push({ state, dependents: await finishRetry(begun, caller) });
+          results.push({ state, dependents: (await finishRetry(begun, caller)).ids });
         } catch (error) {
           // After an error such as a lost leadership, the client repeats the whole call.
           if (!(error instanceof QuorateError) || RETRYABLE_CODES.has(error.code)) throw error;
@@ -134,23 +139,14 @@ async function beginRetry(
     ...(afterRollback === true && { afterRollback }),
     ...(call && { call: { ...call, cause } }),
   };
-  if (!findRecordedCall(replica, call)) requireNoRollback(replica, task, command, caller);
+  if (!findRecordedCall(replica, call)) {
+    const reader = { state: replica.state, lookup: replica.finished };
+    const rejection = checkRollbackDuringUpgrade(reader, task, withCaller(command, caller));
+    if (rejection !== null) requireSuccess(rejection, { replica, command, caller });
+  }
 
   const outcome = await proposeOne(replica, command, caller, taskBytes(task));
   const hadSucceeded = outcome.code === 'taskFinished';
   if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
   return { command, outcome, cause };
-}
-
-/** Makes the check that `apply` leaves out until an upgrade is finished. */
-function requireNoRollback(
-  replica: Replica,
-  task: Task,
-  command: CommandOf<'retry'>,
-  caller: Caller | null,
-): void {
-  const { state, finished: lookup } = replica;
-  if (hasRule(state, 'retriesAfterRollback')) return;
-  const rejection = checkRollback({ state, lookup }, task, withCaller(command, caller));
-  if (rejection !== null) requireSuccess(rejection, { replica, command, caller });
 }

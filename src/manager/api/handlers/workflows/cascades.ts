@@ -3,16 +3,22 @@
  * of these finished tasks, so they are searched for and retried one batch at a time.
  */
 
+import { checkRollbackDuringUpgrade } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import { canSee, scopeOf } from '../../../../model/access/scope.js';
+import type { CommandOf, Outcome, Rejection } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/task.js';
+import { must } from '../../../../model/util/invariant.js';
+import type { TaskRejection } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
 import { withCaller } from '../propose.js';
+import { describeRejection } from '../rejections.js';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
+const MAX_REPORTED_REJECTIONS = 100;
 const RETRIES_PER_BATCH = 250;
 /** Tasks are numbered in the order in which they finish. */
 const FIRST_FINISHED_SEQ = 1;
@@ -27,17 +33,22 @@ interface Retry {
   readonly afterRollback?: true;
 }
 
+export interface Dependents {
+  readonly ids: string[];
+  readonly rejected: TaskRejection[];
+}
+
 /**
  * Returns the ids of the first tasks that ended for the same cause as the retried task, except for
  * tasks that the retry of its workflow reopens anyway. With `shouldRetry`, it retries all such
- * tasks, in the order in which they ended, and returns only ids whose retry was accepted.
+ * tasks, in the order in which they ended, and tells the accepted retries from the rejected ones.
  */
 export async function listOrRetryDependents(
   replica: Replica,
   { taskId, cause, lastFinishedSeq, ...choices }: Retry,
   shouldRetry: boolean,
   caller: Caller | null,
-): Promise<string[]> {
+): Promise<Dependents> {
   const workflowId = getRetryingWorkflow(replica, taskId);
 
   const isDependent = (task: Task): boolean => {
@@ -51,31 +62,68 @@ export async function listOrRetryDependents(
   const readPage = (from: number) =>
     findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
 
-  if (lastFinishedSeq < FIRST_FINISHED_SEQ) return [];
+  if (lastFinishedSeq < FIRST_FINISHED_SEQ) return { ids: [], rejected: [] };
   if (!shouldRetry) {
     const tasks = readPage(FIRST_FINISHED_SEQ).tasks.filter(isDependent);
-    return tasks.slice(0, MAX_REPORTED_DEPENDENTS).map((task) => task.id);
+    return { ids: tasks.slice(0, MAX_REPORTED_DEPENDENTS).map(({ id }) => id), rejected: [] };
   }
 
-  const ids: string[] = [];
+  const dependents: Dependents = { ids: [], rejected: [] };
   let from: number | null = FIRST_FINISHED_SEQ;
   while (from !== null && from <= lastFinishedSeq) {
     const page = readPage(from);
     const tasks = page.tasks.filter(isDependent);
     from = page.next;
 
-    while (tasks.length > 0) {
-      const batch = tasks.splice(0, RETRIES_PER_BATCH);
-      const outcomes = await replica.propose(
-        batch.map((task) => withCaller({ type: 'retry', taskId: task.id, ...choices }, caller)),
-        batch.reduce((bytes, task) => bytes + taskBytes(task), 0),
-      );
-      for (const [index, { id }] of batch.entries()) {
-        if (outcomes[index]?.code === 'ok' && ids.length < MAX_REPORTED_DEPENDENTS) ids.push(id);
-      }
-    }
+    while (tasks.length > 0)
+      await retryBatch(replica, tasks.splice(0, RETRIES_PER_BATCH), choices, caller, dependents);
   }
-  return ids;
+  return dependents;
+}
+
+/** Retries the tasks, and adds their outcomes to `dependents`. */
+async function retryBatch(
+  replica: Replica,
+  tasks: readonly Task[],
+  choices: Pick<Retry, 'afterRollback'>,
+  caller: Caller | null,
+  { ids, rejected }: Dependents,
+): Promise<void> {
+  const addOutcome = (command: CommandOf<'retry'>, outcome: Outcome): void => {
+    const id = command.taskId;
+    // The retry of its workflow may have reopened a dependent, which has succeeded since.
+    if (outcome.code === 'taskFinished') return;
+
+    if (outcome.code === 'ok') {
+      if (ids.length < MAX_REPORTED_DEPENDENTS) ids.push(id);
+    } else if (rejected.length < MAX_REPORTED_REJECTIONS) {
+      const { code, message } = describeRejection(outcome as Rejection, {
+        replica,
+        command,
+        caller,
+      });
+      rejected.push({ id, code, detail: message });
+    }
+  };
+
+  const reader = { state: replica.state, lookup: replica.finished };
+  const commands: CommandOf<'retry'>[] = [];
+  let bytes = 0;
+  for (const task of tasks) {
+    const command = withCaller({ type: 'retry', taskId: task.id, ...choices } as const, caller);
+    const rejection = checkRollbackDuringUpgrade(reader, task, command);
+    if (rejection !== null) {
+      addOutcome(command, rejection);
+      continue;
+    }
+    commands.push(command);
+    bytes += taskBytes(task);
+  }
+  if (commands.length === 0) return;
+
+  const outcomes = await replica.propose(commands, bytes);
+  for (const [index, command] of commands.entries())
+    addOutcome(command, must(outcomes[index], 'each command has an outcome'));
 }
 
 /** The outermost workflow around a task, if its retry is still in progress. */

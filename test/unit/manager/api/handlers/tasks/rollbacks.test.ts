@@ -130,6 +130,43 @@ t.test('a retried element counts while the other elements have not begun', async
   await t.rejects(retry('order:ship'), REFUSED);
 });
 
+for (const [when, options] of [
+  ['', {}],
+  [', also during an upgrade', DURING_UPGRADE],
+] as const)
+  t.test(`a retry names the dependents that a rollback keeps back${when}`, async (t) => {
+    const { sim, call, report, getStatus } = await openStory(options);
+    const tasks = [
+      { id: 'charge', run },
+      { id: 'ship', run, dependsOn: ['charge', 'stock:count'] },
+      { id: 'refund', run, dependsOn: [{ id: 'ship', on: 'always' }] },
+    ];
+    await call('submitWorkflow', { body: { id: 'stock', tasks: [{ id: 'count', run }] } });
+    await call('submitWorkflow', { body: { id: 'order', tasks } });
+    await call('submitWorkflow', {
+      body: { id: 'list', tasks: [{ id: 'print', run, dependsOn: ['stock:count'] }] },
+    });
+    await report('order:charge', 'succeeded');
+    await report('stock:count', 'failed');
+    await report('order:refund', 'succeeded');
+    await sim.until(() => getStatus('order').finishedAt !== null, 'the order ends');
+
+    const retry = (query: object) =>
+      call('retryTask', {
+        params: { id: 'stock:count' },
+        query: { dependents: 'retry', ...query },
+      });
+    const { dependents, rejectedDependents } = await retry({});
+    t.same(dependents, ['list:print']);
+    t.match(rejectedDependents, [
+      { id: 'order:ship', code: REFUSED.code, detail: REFUSED.message },
+    ]);
+    t.equal(getStatus('order:ship').state, 'failed');
+
+    const flagged = await retry({ afterRollback: true });
+    t.same([flagged.dependents, flagged.rejectedDependents], [['order:ship'], undefined]);
+  });
+
 t.test('an allowed failure and an element of an array are refused too', async (t) => {
   const allowed = await open('ranAndFailed', {}, { allowFailure: true });
   await allowed.refund();
@@ -154,4 +191,35 @@ t.test('a cleanup needs no flag if it came first, or if nothing else has succeed
   await report('alone:a', 'failed');
   await report('alone:cleanup', 'succeeded');
   await t.resolves(call('retryTask', { params: { id: 'alone' } }));
+});
+
+t.test('a dependent that has succeeded since the search does not count as rejected', async (t) => {
+  const { sim, call, report, getStatus } = await openStory();
+  const submit = (id: string, dependsOn: string[]) =>
+    call('submitWorkflow', { body: { id, tasks: [{ id: 'a', run, dependsOn }] } });
+  await submit('stock', []);
+  await submit('list', ['stock:a']);
+  await report('stock:a', 'failed');
+  await sim.until(() => getStatus('list').finishedAt !== null, 'the list ends');
+
+  // Another caller's retry gets between the search and its commands.
+  const { replica } = sim.leader;
+  const propose = replica.propose.bind(replica);
+  const held = Promise.withResolvers<void>();
+  let isHeld = false;
+  replica.propose = async (commands, ...rest) => {
+    if (!isHeld && commands.some((one) => one.type === 'retry' && one.taskId === 'list:a')) {
+      isHeld = true;
+      await held.promise;
+    }
+    return propose(commands, ...rest);
+  };
+  const query = { dependents: 'retry' };
+  const retried = sim.call(sim.leader, 'retryTask', { params: { id: 'stock:a' }, query });
+  await sim.until(() => isHeld, 'the dependent is found');
+  await call('retryTask', { params: { id: 'list:a' } });
+  for (const id of ['stock:a', 'list:a']) await report(id, 'succeeded');
+
+  held.resolve();
+  t.notOk('rejectedDependents' in ((await sim.wait(retried)) as object));
 });

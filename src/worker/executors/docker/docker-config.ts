@@ -67,7 +67,8 @@ const fromUnixUrl = (url: string): string | null =>
 
 /** Takes a path, or a URL as in DOCKER_HOST. Throws `invalidConfig` unless it names a Unix socket. */
 export function parseDockerHost(host: string): string {
-  const path = /^\w+:\/\//.test(host) ? fromUnixUrl(host) : host;
+  // A colon before the first slash marks an address, even a mistyped one such as `unix:/PATH`.
+  const path = /^[^/]*:/.test(host) ? fromUnixUrl(host) : host;
   if (path) return path;
   const message = `dockerHost (--docker-host): the worker reaches its engine only through a local socket, so write a path or unix:///PATH, and not ${JSON.stringify(host)}`;
   throw Object.assign(new Error(message), { code: 'invalidConfig' });

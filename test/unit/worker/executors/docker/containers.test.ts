@@ -432,6 +432,9 @@ t.test('in the containerd store, only an image from a registry has a digest', as
 t.test('the option dockerHost takes a path or a unix URL, and nothing else', async (t) => {
   t.equal(parseDockerHost('/run/engine.sock'), '/run/engine.sock');
   t.equal(parseDockerHost('unix:///run/engine.sock'), '/run/engine.sock');
-  for (const host of ['tcp://127.0.0.1:2375', 'ssh://user@host', 'unix://', ''])
+  t.equal(parseDockerHost('./engine:1.sock'), './engine:1.sock');
+
+  const mistyped = ['unix:/run/engine.sock', 'unix:engine.sock', '127.0.0.1:2375'];
+  for (const host of ['tcp://127.0.0.1:2375', 'ssh://user@host', 'unix://', '', ...mistyped])
     t.throws(() => parseDockerHost(host), { code: 'invalidConfig' });
 });

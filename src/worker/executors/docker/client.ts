@@ -481,6 +481,15 @@ export class DockerClient {
     }, timeoutMs).catch(ignoreStatus(404));
   }
 
+  /** Like `readArchive`, but returns a response that has only the headers. */
+  async headArchive(id: string, path: string): Promise<Readable | null> {
+    const response = await this.#request(
+      (docker) => docker.getContainer(id).infoArchive({ path }) as Promise<Readable>,
+      NO_TIMEOUT,
+    ).catch(ignoreStatus(404));
+    return response?.resume() ?? null;
+  }
+
   /** Passes all files of a container to `read`, as a tar archive, without those of its mounts. */
   readExport(id: string, read: (archive: Readable) => Promise<void>): Promise<void> {
     return this.#request(async (docker) => {

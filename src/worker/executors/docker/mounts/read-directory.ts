@@ -1,7 +1,6 @@
 /** Reads the files below a directory of a container, which the engine sends as a tar archive. */
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
-import { finished } from 'node:stream/promises';
 import { type Header, readEntries } from '../../../../shared/tar.js';
 import { type DockerClient, NO_TIMEOUT } from '../client.js';
 import { getPathStat } from '../results-archive.js';
@@ -43,12 +42,8 @@ export async function readDirectory(
   }
 
   // Podman's archive of a path has the wrong owners, and omits the files in a VOLUME. So read the
-  // export of the whole container, which has neither problem. The archive is requested only for its
-  // header, which says where `path` leads if it is a symbolic link.
-  const readStat = (archive: Readable) =>
-    finished(addAbortSignal(signal, archive).resume()).then(() => getPathStat(archive));
-  const found = await docker.readArchive(id, path, readStat, NO_TIMEOUT);
-  await docker.readExport(id, readBelow(found?.linkTarget || path));
+  // export of the whole container, which has neither problem.
+  await docker.readExport(id, readBelow(await resolveLinks(docker, id, path)));
 
   // Visit each link to the outside as an ordinary file, with the content of its target.
   for (const link of linksToOutside) {
@@ -57,4 +52,15 @@ export async function readDirectory(
     );
     await docker.readArchive(id, `/${link.linkname}`, read, NO_TIMEOUT);
   }
+}
+
+/** Podman says where a path leads only if its last name is a link, so this asks about each name. */
+async function resolveLinks(docker: DockerClient, id: string, path: string): Promise<string> {
+  let resolved = '/';
+  for (const name of path.split('/').filter(Boolean)) {
+    const next = posix.join(resolved, name);
+    const response = await docker.headArchive(id, next);
+    resolved = (response && getPathStat(response).linkTarget) || next;
+  }
+  return resolved;
 }

@@ -101,7 +101,13 @@ const onEngine = (
 });
 
 const listEngineMembers = (engine: keyof typeof ENGINES): Member[] => [
-  onEngine(engine, 'basics', ['containers', 'instances', 'images', 'engine-options']),
+  onEngine(engine, 'basics', [
+    'containers',
+    'instances',
+    'images',
+    'image-links',
+    'engine-options',
+  ]),
   onEngine(engine, 'features', [
     'contract',
     'stopped-containers',

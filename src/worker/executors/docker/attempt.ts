@@ -479,8 +479,12 @@ export class ContainerAttempt implements RunningAttempt {
     const results = this.#hooks.readResults === undefined ? null : await openResultsFile();
     try {
       await this.#setup.writeNodeFiles(results);
-      this.#id ??= await this.#setup.create();
-      if (this.#id !== null) await this.#setup.populate(this.#id, results);
+      for (;;) {
+        this.#id ??= await this.#setup.create();
+        if (this.#id === null) return;
+        if ((await this.#setup.populate(this.#id, results)) === 'ready') return;
+        this.#id = null;
+      }
     } finally {
       await results?.close();
     }

@@ -80,6 +80,11 @@ const TIMEOUT_MS = 60_000;
 const OWN_NAME = /^\/quorate-\d+(-\d+)?\./;
 /** For requests that wait for a container, a registry or a large copy. */
 export const NO_TIMEOUT = null;
+/**
+ * If a container was created from a temporary image (mounts/relative-links.ts), this label has the
+ * id of the image that its task has asked for. Otherwise it is empty.
+ */
+export const ORIGINAL_IMAGE_LABEL = 'quorate.original-image';
 const SIGKILL = 9;
 /** Docker records a signal after sending it, which may be this long after the container's exit. */
 const KILL_EVENT_DELAY_MS = 3000;
@@ -216,10 +221,18 @@ export class DockerClient {
     ).catch(ignoreStatus(304));
   }
 
-  inspect(id: string): Promise<ContainerDetails> {
-    return this.#request((docker, abortSignal) =>
+  async inspect(id: string): Promise<ContainerDetails> {
+    const details = (await this.#request((docker, abortSignal) =>
       docker.getContainer(id).inspect({ abortSignal }),
-    ) as Promise<ContainerDetails>;
+    )) as ContainerDetails;
+    return { ...details, Image: details.Config.Labels?.[ORIGINAL_IMAGE_LABEL] || details.Image };
+  }
+
+  /** Saves the files and settings of a container as an image without a name, and returns its id. */
+  async commit(id: string): Promise<string> {
+    // The containerd store compares all files with those of the image, which can take long.
+    const image = await this.#request((docker) => docker.getContainer(id).commit(), NO_TIMEOUT);
+    return (image as { readonly Id: string }).Id;
   }
 
   /** Reads what `docker stats` shows. Returns null if the engine has no control groups. */
@@ -579,8 +592,9 @@ export class DockerClient {
    * `all`, only running containers count.
    */
   async listUsedImages(query = { all: true }): Promise<string[]> {
-    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', query);
-    return containers.map(({ ImageID }) => ImageID);
+    type Entry = ContainerSummary & { readonly ImageID: string };
+    const containers = await this.#get<Entry[]>('/containers/json', query);
+    return containers.map(({ Labels, ImageID }) => Labels?.[ORIGINAL_IMAGE_LABEL] || ImageID);
   }
 
   /** Returns an empty object if the image was deleted by force while a container was using it. */
@@ -631,10 +645,10 @@ export class DockerClient {
 
   /**
    * Removes an image by name or id. The engine deletes the image when its last name is removed,
-   * unless a container uses the image.
+   * unless a container uses the image. With `force`, only a running container prevents that.
    */
-  async removeImage(name: string): Promise<void> {
-    await this.#request((docker) => docker.getImage(name).remove({ noprune: true })).catch(
+  async removeImage(name: string, { force = false } = {}): Promise<void> {
+    await this.#request((docker) => docker.getImage(name).remove({ noprune: true, force })).catch(
       ignoreStatus(404),
     );
   }

@@ -21,7 +21,7 @@ import { jitter, systemRandom } from '../../../shared/random.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
 import type { ExecutorHooks } from '../executor.js';
 import { writeResults } from '../results.js';
-import { DockerApiError } from './client.js';
+import { DockerApiError, ORIGINAL_IMAGE_LABEL } from './client.js';
 import type { AttemptContext } from './context.js';
 import { buildCreateRequest } from './create-request.js';
 import { NETWORK_NOT_FOUND } from './exits/error-outcome.js';
@@ -34,8 +34,16 @@ import { prepareMounts } from './mounts/image-mounts.js';
 import type { LateMounts } from './mounts/late-mounts.js';
 import { createMountPoints } from './mounts/mount-points.js';
 import {
+  type CreateRequest,
+  checkCopying,
+  createWithRelativeLinks,
+  isRefusedLink,
+} from './mounts/relative-links.js';
+import {
   createParents,
+  findMissingParents,
   findVolumeFiles,
+  type MissingParents,
   type VolumeFile,
   writeVolumeFiles,
 } from './mounts/volume-files.js';
@@ -69,6 +77,13 @@ export class ContainerSetup {
   #lateMounts: LateMounts | null = null;
   /** Step 2 sets this too, if a file is mounted inside a read-only volume or mount. */
   #detour: Detour | null = null;
+  /**
+   * Step 3 looks for these only once. A failed copy can leave the directories behind with root as
+   * their owner, and the next copy must still give them to the container's user.
+   */
+  #missingParents: MissingParents | null = null;
+  /** Set when the engine has refused a copy because of a link in the image (relative-links.ts). */
+  #needsRelativeLinks = false;
   #hasPulled = false;
   /** This changes to FALLBACK_LOG_CONFIG if the engine lacks the preferred log driver. */
   #logConfig: object = LOG_CONFIG;
@@ -139,7 +154,7 @@ export class ContainerSetup {
    * for example because the image was missing and has now been pulled.
    */
   async #tryCreate(run: ContainerRun, writes: readonly WriteAccess[]): Promise<string | null> {
-    const { docker, containerName } = this.#context;
+    const { docker, containerName, volumes } = this.#context;
     try {
       this.#context.images.use(run.image);
       const image = await docker.toLocalName(run.image);
@@ -160,9 +175,10 @@ export class ContainerSetup {
         detour: this.#detour,
         logConfig: this.#logConfig,
       };
+      const mounts = [...(joined.mounts ?? []), ...volumes];
       return await this.withNetwork(() =>
         this.#context.images.withSpace(run.image, () =>
-          docker.create(containerName, buildCreateRequest(joined, options)),
+          this.#createContainer(containerName, buildCreateRequest(joined, options), mounts),
         ),
       );
     } catch (error) {
@@ -174,6 +190,35 @@ export class ContainerSetup {
 
       await this.#repairOrThrow(error, run);
       return null;
+    }
+  }
+
+  #createContainer(
+    name: string,
+    request: CreateRequest,
+    mounts: readonly Mount[],
+  ): Promise<string> {
+    const { docker } = this.#context;
+    if (!this.#needsRelativeLinks) return docker.create(name, request);
+
+    const targets = mounts.map(({ target }) => target);
+    return createWithRelativeLinks(docker, name, request, targets, this.#helperLabels);
+  }
+
+  /**
+   * Runs `copy` on the new container `id`. If the engine refuses because of a link in the image,
+   * this removes the container, and the caller must create it again.
+   */
+  async #tryCopy(id: string, copy: () => Promise<void>): Promise<'ready' | 'removed'> {
+    try {
+      await copy();
+      return 'ready';
+    } catch (error) {
+      // A second refusal is due to a link that is not the image's, such as one inside a mount.
+      if (!isRefusedLink(error) || this.#needsRelativeLinks) throw error;
+      this.#needsRelativeLinks = true;
+      await this.#context.docker.remove(id);
+      return 'removed';
     }
   }
 
@@ -262,16 +307,26 @@ export class ContainerSetup {
     this.#hasPulled = true;
   }
 
-  /** Puts the mount points and files that the program expects into the created container. */
-  populate(id: string, results: FileHandle | null): Promise<void> {
-    return whileCopying(this.#detour?.link.source ?? null, () => this.#copyInto(id, results));
+  /**
+   * Puts the mount points and files that the program expects into the created container. If the
+   * result is `removed`, the caller must go back to step 2.
+   */
+  populate(id: string, results: FileHandle | null): Promise<'ready' | 'removed'> {
+    const link = this.#detour?.link.source ?? null;
+    return this.#tryCopy(id, () => whileCopying(link, () => this.#copyInto(id, results)));
   }
 
   async #copyInto(id: string, results: FileHandle | null): Promise<void> {
+    const { docker, files } = this.#context;
     await this.#createMountPoints(id);
     // So far, only helper containers have been written to. The parent directories must come before
     // any other access to this container's files, or the engine would create them as root.
-    await createParents(this.#context.docker, id, this.#volumeFiles);
+    this.#missingParents ??= await findMissingParents(this.#volumeFiles);
+    await createParents(docker, id, this.#missingParents);
+
+    // A preflight will read the image's programs, and a worker that adopts an instance will read
+    // its files. By then it would be too late to replace the container.
+    if (this.#assignment.preflight || files.length > 0) await checkCopying(docker, id);
 
     // A preflight copies no files. A file could be inside a mount, where the old instance would
     // see it.
@@ -281,7 +336,7 @@ export class ContainerSetup {
     // Jobs and `beforeRollout` tasks get files for their return value and for the results of their
     // dependencies. An instance of a service has neither.
     const isInstance = this.#assignment.instance !== undefined;
-    if (!isInstance) await putJobFiles(this.#context.docker, id, results);
+    if (!isInstance) await putJobFiles(docker, id, results);
   }
 
   async #putServiceFiles(id: string): Promise<void> {
@@ -356,21 +411,36 @@ export class ContainerSetup {
    * if `mount` is null. An empty `user` means the image's own user.
    */
   async #createHelper(image: string, user: string, mount: Mount | null): Promise<string> {
-    const { docker, labels, containerName } = this.#context;
+    const { docker, containerName } = this.#context;
     const name = `${containerName}.${mount === null ? 'reader' : 'writer'}`;
     await docker.remove(name);
-    return docker.create(name, {
+    const request = {
       Image: image,
       User: user,
       Cmd: ['unused'],
-      // The helper must not count as a writer or a member of a network, whatever its image says.
-      Labels: { ...labels, [WRITES_LABEL]: '[]', [NETWORK_LABEL]: '', [ADDRESS_LABEL]: '' },
+      Labels: this.#helperLabels,
       HostConfig: {
         NetworkMode: 'none',
         Mounts:
           mount === null ? [] : [{ Type: 'bind', Source: mount.source, Target: mount.target }],
       },
-    });
+    };
+
+    for (;;) {
+      const id = await this.#createContainer(name, request, []);
+      if ((await this.#tryCopy(id, () => checkCopying(docker, id))) === 'ready') return id;
+    }
+  }
+
+  /** A helper must not count as a writer or a member of a network, whatever its image says. */
+  get #helperLabels(): CreateRequest['Labels'] {
+    return {
+      ...this.#context.labels,
+      [WRITES_LABEL]: '[]',
+      [NETWORK_LABEL]: '',
+      [ADDRESS_LABEL]: '',
+      [ORIGINAL_IMAGE_LABEL]: '',
+    };
   }
 
   /** Prepares the volumes, and adds the mounts that the image's VOLUME lines make necessary. */

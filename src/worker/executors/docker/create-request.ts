@@ -9,10 +9,12 @@ import { TEMPORARY_VARIABLE } from '../executor.js';
 import { toWorkflowVariables } from '../results.js';
 import { toTraceVariables } from '../trace-variables.js';
 import { LEASE_VARIABLE } from '../watchdog.js';
+import { ORIGINAL_IMAGE_LABEL } from './client.js';
 import type { AttemptContext } from './context.js';
 import { toHostConfig } from './engine-options.js';
 import { type Detour, withDetour } from './mounts/detour.js';
 import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
+import type { CreateRequest } from './mounts/relative-links.js';
 import type { VolumeFile } from './mounts/volume-files.js';
 import { WRITES_LABEL } from './mounts/writers.js';
 import { NETWORK_LABEL, type NetworkMembership } from './networks/networks.js';
@@ -66,7 +68,7 @@ function getStopSeconds({ stopTimeout, instance }: Assignment): number {
 }
 
 /** The body of the engine's `POST /containers/create`. `run` has passed the policy. */
-export function buildCreateRequest(run: ContainerRun, options: CreateOptions): object {
+export function buildCreateRequest(run: ContainerRun, options: CreateOptions): CreateRequest {
   const { assignment, context, writes } = options;
   const { network } = context;
   const variables = listVariables(run, options);
@@ -96,6 +98,7 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
       [WRITES_LABEL]: JSON.stringify(writes),
       [NETWORK_LABEL]: network?.name ?? '',
       [ADDRESS_LABEL]: network?.address ?? '',
+      [ORIGINAL_IMAGE_LABEL]: '',
     },
     HostConfig: buildHostConfig(run, options, bindings),
   };

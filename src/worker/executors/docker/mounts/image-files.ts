@@ -7,7 +7,7 @@ import { type ArchiveWriter, createArchive, readEntries } from '../../../../shar
 import type { DockerClient } from '../client.js';
 import { findUser } from '../results-archive.js';
 import { readDirectory, type Visitor } from './read-directory.js';
-import { createParents } from './volume-files.js';
+import { createParents, findMissingParents } from './volume-files.js';
 
 export interface ImageSource {
   readonly docker: DockerClient;
@@ -69,7 +69,8 @@ export async function copyImageFiles(
   try {
     writer = await createHelper(volume);
     const user = await findUser(docker, reader);
-    await createParents(docker, writer, [{ target: posix.join(HELPER_TARGET, prefix), volume }]);
+    const directory = { target: posix.join(HELPER_TARGET, prefix), volume };
+    await createParents(docker, writer, await findMissingParents([directory]));
 
     signal.throwIfAborted();
     signal.addEventListener('abort', abort);

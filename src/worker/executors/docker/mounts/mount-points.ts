@@ -6,7 +6,7 @@ import { packArchive } from '../../../../shared/tar.js';
 import type { DockerClient } from '../client.js';
 import { findUser } from '../results-archive.js';
 import { HELPER_TARGET } from './image-files.js';
-import { classifyPath, createParents } from './volume-files.js';
+import { classifyPath, createParents, findMissingParents } from './volume-files.js';
 
 /**
  * Creates the missing mount points for those `mounts` that lie inside a volume. The engine cannot
@@ -32,7 +32,8 @@ export async function createMountPoints(
     const type = isTmpfs || (await stat(source)).isDirectory() ? 'directory' : 'file';
     const id = await createWriter(helperMount);
     try {
-      await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: helperMount }]);
+      const mountPoint = { target: join(HELPER_TARGET, name), volume: helperMount };
+      await createParents(docker, id, await findMissingParents([mountPoint]));
       const archive = await packArchive([{ name, type, ...(await findUser(docker, id)) }]);
       await docker.extract(id, archive, HELPER_TARGET);
     } finally {

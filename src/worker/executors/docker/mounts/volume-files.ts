@@ -53,21 +53,30 @@ export async function writeVolumeFiles(files: readonly VolumeFile[]): Promise<vo
   }
 }
 
+/** For each volume, the directories that it lacks. The paths are relative to the volume. */
+export type MissingParents = ReadonlyMap<Mount, readonly string[]>;
+
+export async function findMissingParents(
+  files: readonly Pick<VolumeFile, 'target' | 'volume'>[],
+): Promise<MissingParents> {
+  const missing = new Map<Mount, string[]>();
+  for (const { target, volume } of files) {
+    const paths = await listMissingParents(volume, target);
+    if (paths.length > 0) missing.set(volume, [...(missing.get(volume) ?? []), ...paths]);
+  }
+  return missing;
+}
+
 /**
- * Creates the missing parent directories of the files, owned by the user of the container `id`.
+ * Creates the missing parent directories of files, owned by the user of the container `id`.
  * Left to itself, the engine would create them as root. The directories are written through the
  * engine, so that a symbolic link cannot lead out of the container.
  */
 export async function createParents(
   docker: DockerClient,
   id: string,
-  files: readonly Pick<VolumeFile, 'target' | 'volume'>[],
+  missing: MissingParents,
 ): Promise<void> {
-  const missing = new Map<Mount, string[]>();
-  for (const { target, volume } of files) {
-    const paths = await listMissingParents(volume, target);
-    if (paths.length > 0) missing.set(volume, [...(missing.get(volume) ?? []), ...paths]);
-  }
   if (missing.size === 0) return;
 
   const directory = { type: 'directory', mode: 0o755, ...(await findUser(docker, id)) } as const;

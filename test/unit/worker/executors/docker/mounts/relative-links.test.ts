@@ -1,0 +1,22 @@
+import { createWithRelativeLinks } from '../../../../../../src/worker/executors/docker/mounts/relative-links.js';
+import t from '../../../../../support/exact-tap.js';
+
+t.test('a loop of links ends, even if the engine does not report it', async (t) => {
+  let reads = 0;
+  const docker = {
+    inspectImage: async () => ({ Id: 'original' }),
+    create: async (name: string) => name,
+    // Every path is a link to /loop.
+    async readArchive(): Promise<string> {
+      if (++reads > 1000) throw new Error('the loop is followed for ever');
+      return '/loop';
+    },
+    commit: async () => 'temporary',
+    async extract(): Promise<void> {},
+    async remove(): Promise<void> {},
+    async removeImage(): Promise<void> {},
+  };
+
+  const request = { Image: 'app', Labels: {} };
+  t.equal(await createWithRelativeLinks(docker as never, 'job', request, ['/loop'], {}), 'job');
+});

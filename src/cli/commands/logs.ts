@@ -2,6 +2,7 @@
 import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
+import { MAX_SPLIT_CHARACTER_BYTES } from '../../client/tasks/held-tail.js';
 import type { LogChunk, LogOptions } from '../../client/tasks/logs.js';
 import { pluralize } from '../../model/text/counts.js';
 import { shell } from '../../model/text/shell.js';
@@ -203,8 +204,6 @@ export const MAX_LINES = 1_000_000;
 /** The first and the largest amount of output in which `tail` looks for its lines. */
 const MIN_TAIL_BYTES = 64 << 10;
 const MAX_TAIL_BYTES = 256 << 20;
-/** A response is this much shorter at most, if it would begin inside a UTF-8 character. */
-const MAX_SPLIT_CHARACTER_BYTES = 3;
 const NEWLINE = 0x0a;
 
 /** Returns the offset at which the last `lines` lines begin, or 0 if there are no earlier lines. */
@@ -233,10 +232,28 @@ async function readEnd(client: Client, task: string, lines: number, times: TimeO
 
     const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
     const excessBytes = findStartOfLastLines(bytes, lines);
-    const isWholeOutput = bytes.length < wantedBytes - MAX_SPLIT_CHARACTER_BYTES;
-    if (excessBytes > 0 || isWholeOutput) return { chunks, excessBytes };
+    if (excessBytes > 0) return { chunks, excessBytes };
+
+    const hasLostBeginning = (findFirstOutput(chunks)?.skipped ?? 0) > 0;
+    if (hasLostBeginning) break;
+    const hasAllThatIsLeft = bytes.length < wantedBytes - MAX_SPLIT_CHARACTER_BYTES;
+    if (hasAllThatIsLeft) return { chunks, excessBytes };
   }
-  return { chunks, excessBytes: 0 };
+  return { chunks: reportEarlierBytes(chunks), excessBytes: 0 };
+}
+
+const findFirstOutput = (chunks: readonly LogChunk[]): LogChunk | undefined =>
+  chunks.find(({ bytes }) => bytes.length > 0);
+
+/**
+ * Reports all bytes before the chunks as missing. Nobody knows how many of them the wanted lines
+ * had, and the client has counted only those within the amount that `readEnd` happened to ask for.
+ */
+function reportEarlierBytes(chunks: readonly LogChunk[]): LogChunk[] {
+  const first = findFirstOutput(chunks);
+  return chunks.map((chunk) =>
+    chunk === first ? { ...chunk, skipped: chunk.next.from - chunk.bytes.length } : chunk,
+  );
 }
 
 /** Yields the last lines of the current output, and with `follow` everything after them. */
@@ -252,12 +269,15 @@ export async function* tail(
 
   let bytesToSkip = excessBytes;
   for (const chunk of chunks) {
-    // A chunk without wanted lines is left out, unless the chunk reports a gap. The last chunk
-    // always stays, because the last chunk says where the log continues.
-    const isBeforeLines = bytesToSkip > 0 && bytesToSkip >= chunk.bytes.length;
-    const reportsGap = chunk.missing !== null || chunk.skipped !== 0;
-    if (!isBeforeLines || reportsGap || chunk === lastChunk)
-      yield { ...chunk, bytes: chunk.bytes.subarray(bytesToSkip) };
+    if (bytesToSkip === 0) {
+      yield chunk;
+      continue;
+    }
+
+    // A gap before this chunk lies before the wanted lines, so it is not reported. The last chunk
+    // stays even without wanted lines, because the last chunk says where the log continues.
+    if (bytesToSkip < chunk.bytes.length || chunk === lastChunk)
+      yield { ...chunk, bytes: chunk.bytes.subarray(bytesToSkip), skipped: 0 };
     bytesToSkip = Math.max(0, bytesToSkip - chunk.bytes.length);
   }
 

@@ -3,12 +3,15 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { sleep, systemClock } from '../../shared/clock.js';
-import { printResult, printStderr } from '../../terminal/output.js';
+import { EXIT, ExitError } from '../../terminal/exit.js';
+import { isStdoutCaptured, printResult, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { resolveId } from '../lib/application-names.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { parseInteger, parseOptional } from '../lib/flags/parse.js';
+import { LogGaps } from '../lib/tasks/log-gaps.js';
 import { formatLineTime, LogLines } from '../lib/tasks/log-lines.js';
+import { describeGaps } from '../lib/workflows/logs.js';
 import {
   addTimeOptions,
   MAX_LINES,
@@ -42,17 +45,24 @@ export const createLogsCommand = (): Command =>
       '-n, --tail <lines>',
       'how many of the last lines to print for each instance (default: 20, or all with --since)',
     )
-    .action((name: string, flags: Flags) => {
+    .addHelpText(
+      'after',
+      '\nIf a part of the output is missing, and stdout is a file or a pipe, the exit code is 74.',
+    )
+    .action(async (name: string, flags: Flags) => {
       const { since } = parseTimeFlags(flags);
       const defaultLines = since === undefined ? DEFAULT_LINES : ALL_LINES;
       const lines = parseOptional(parseInteger, flags.tail, '--tail', 0, MAX_LINES) ?? defaultLines;
-      const options = { lines, follow: flags.follow === true, json: flags.json === true };
+      const gaps = new LogGaps(flags);
+      const options = { lines, follow: flags.follow === true, json: flags.json === true, gaps };
 
-      return withClient(flags, async (client) => {
+      await withClient(flags, async (client) => {
         const id = await resolveId(client, 'service', name);
         // --since is parsed again, now that a response has shown the cluster's clock.
         await printLogs(client, id, { ...options, times: parseTimeFlags(flags) });
       });
+      // Unlike in `quorate logs`, this includes --json, whose lines have no field for a gap.
+      if (gaps.hasGap && isStdoutCaptured()) throw new ExitError(EXIT.outputFailed);
     });
 
 interface LogOptions {
@@ -61,6 +71,7 @@ interface LogOptions {
   readonly times: TimeOptions;
   readonly follow: boolean;
   readonly json: boolean;
+  readonly gaps: LogGaps;
 }
 
 /** How often --follow looks for new instances. */
@@ -125,7 +136,7 @@ async function listEndedInstances(
 async function printInstanceLog(
   client: Client,
   instance: string,
-  { lines, follow, json, times }: LogOptions,
+  { lines, follow, json, times, gaps }: LogOptions,
 ): Promise<void> {
   const output = new LogLines((stream, texts) => {
     for (const { text, time } of texts)
@@ -141,7 +152,11 @@ async function printInstanceLog(
       lines === null
         ? client.logs(instance, { follow, ...times })
         : tail(client, instance, lines, follow, times);
-    for await (const chunk of chunks) output.push(chunk);
+    for await (const chunk of gaps.watch(instance, chunks)) {
+      for (const text of describeGaps(chunk, null)) printStderr(`${instance}: ${text}`);
+      if (chunk.missing !== null) printStderr(`${instance}: ${sanitize(chunk.missing)}`);
+      output.push(chunk);
+    }
   } catch (error) {
     // taskNotFound is expected: the instance was replaced and deleted meanwhile.
     if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;

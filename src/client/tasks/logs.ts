@@ -4,6 +4,7 @@ import { MAX_PAGE_BYTES, PAGE_BYTES } from '../../protocol/log-frames.js';
 import type { LogOffset, LogPage } from '../../protocol/schemas/logs.js';
 import { type Clock, sleep } from '../../shared/clock.js';
 import type { RetryLimits } from '../transport/retry.js';
+import { HeldTail } from './held-tail.js';
 import type { Followers } from './log-polls.js';
 import { splitByStream, splitByTime } from './output.js';
 
@@ -19,7 +20,11 @@ export interface LogOptions {
    * runs.
    */
   readonly after?: LogOffset;
-  /** Without `after`: begin this many bytes before the end of the current output. */
+  /**
+   * Without `after`: begin this many bytes before the end of the current output. If some of these
+   * bytes have been dropped, the first output has their number in `skipped`. To find that out, the
+   * client may hold up to `last` bytes in memory.
+   */
   readonly last?: number;
   /**
    * Begin with the first line that arrived at this time or later: a Date, or milliseconds since
@@ -118,6 +123,7 @@ export async function* readLog(
   let position = after ?? null;
   let lastNotice: string | null = null;
   let maxLogBytes: number | undefined;
+  let heldTail: HeldTail<LogChunk> | null = null;
   let sinceQuery: { readonly since?: number } =
     since === undefined ? {} : { since: toMilliseconds(since) };
   for (;;) {
@@ -125,23 +131,43 @@ export async function* readLog(
 
     const query: QueryOf<'getLog'> = { ...toStartQuery(position, last), ...sinceQuery };
     const limits = { maxLogBytes, ...(signal && { signal }) };
-    const request = (mayWait: boolean) =>
-      fetchPage(mayWait ? { ...query, wait: WAIT_MS } : query, limits);
+    const request = (waits: boolean) =>
+      fetchPage(waits ? { ...query, wait: WAIT_MS } : query, limits);
     const hasMoved = ({ next }: LogPage): boolean =>
       next === null || next.epoch !== position?.epoch || next.from !== position.from;
     const askedAt = clock.nowMs();
-    const page = await (follow ? followers.poll(request, hasMoved, signal) : request(false));
+    // Chunks that are held back must not wait for new output.
+    const mayWait: boolean = follow && heldTail === null;
+    const page: LogPage = await (mayWait
+      ? followers.poll(request, hasMoved, signal)
+      : request(false));
     maxLogBytes = chooseNextBytes(page, clock.nowMs() - askedAt);
 
     const { missing, next } = page;
     const hasNewNotice = missing !== null && missing !== lastNotice;
-    if (hasNewNotice) yield toNotice(page, position);
+    const notices = hasNewNotice ? [toNotice(page, position)] : [];
     lastNotice = missing;
 
     // A page with recorded times has a line that has passed `since`. Everything after that line is
     // wanted, so `since` is no longer sent.
     if (page.outputTimes !== undefined) sinceQuery = {};
-    for (const chunk of toChunks(page, countSkipped(page, position, last), timestamps)) yield chunk;
+
+    const skipped = countSkipped(page, position);
+    const beginsTail = position === null && last !== undefined;
+    if (beginsTail) heldTail = new HeldTail(last, skipped);
+    const chunks = [...notices, ...toChunks(page, beginsTail ? 0 : skipped, timestamps)];
+
+    if (heldTail === null) {
+      yield* chunks;
+    } else {
+      heldTail.hold(chunks);
+      const isStalled = !hasMoved(page);
+      const isAtEnd = next === null || (isStalled && missing === null);
+      if (isAtEnd || isStalled || !heldTail.mayHaveGap) {
+        yield* heldTail.release({ isAtEnd });
+        heldTail = null;
+      }
+    }
 
     if (next === null) return;
     if (!hasMoved(page)) {
@@ -153,22 +179,11 @@ export async function* readLog(
   }
 }
 
-/** The bytes that the reader has asked for, but that were gone before this page was read. */
-function countSkipped(page: LogPage, position: LogOffset | null, last: number | undefined): number {
-  const wantedFrom = getWantedOffset(page, position, last);
+/** The bytes between `position` and the page. Null is the beginning of the page's attempt. */
+function countSkipped(page: LogPage, position: LogOffset | null): number {
+  const wantedFrom = page.epoch === position?.epoch ? position.from : 0;
   // The bytes before `sinceOffset` are older than `since`, so the reader has not asked for them.
   return page.from - Math.max(wantedFrom, page.sinceOffset ?? 0);
-}
-
-/** Where the reader has asked to begin, within the output of the page's attempt. */
-function getWantedOffset(
-  page: LogPage,
-  position: LogOffset | null,
-  last: number | undefined,
-): number {
-  if (page.epoch === position?.epoch) return position.from;
-  const wantsOnlyTail = position === null && last !== undefined;
-  return wantsOnlyTail ? page.from : 0;
 }
 
 const getAttemptFields = ({ attempt, epoch, nodeId, continues }: LogPage) => ({

@@ -79,6 +79,14 @@ t.test('the exit code says whether stdout is whole', async (t) => {
     const readLogs = (...args: string[]) => cluster.cli('logs', ...args).then(({ code }) => code);
     t.same([await readLogs('long'), await readLogs('array')], [0, 0]);
 
+    await run('seq 3', '--id', 'short');
+    const command = ['sh', '-c', 'echo up; exec sleep 1000'];
+    const beforeRollout = { command: ['seq', '100000'] };
+    await cluster.client.apply({ services: { web: { command, beforeRollout } } });
+    const readService = (...args: string[]) => cluster.cli('services', 'logs', 'web', ...args);
+    await waitFor('the instance', async () => (await readService()).stdout.includes('up'));
+    t.match(await readService('-n', '5000'), { code: 0, stderr: '' });
+
     // Without its worker, only the end of the output is left.
     await cluster.local.kill(cluster.local.workers.get('w1') as never);
     await waitFor(
@@ -91,6 +99,26 @@ t.test('the exit code says whether stdout is whole', async (t) => {
       [74, 74, 74],
     );
     t.same([await readLogs('long', '-n', '20'), await readLogs('long', '--json')], [0, 0]);
+
+    // The last 64 KiB have about 11,000 lines.
+    const lostBytes = 588_895 - (64 << 10);
+    const gap = { code: 74, stderr: /523,359 bytes before this are missing/ };
+    for (const args of [['long'], ['long', '-f'], ['array']])
+      t.match(await cluster.cli('logs', ...args, '-n', '20000'), gap, args.join(' '));
+    const json = await cluster.cli('logs', 'long', '-n', '20000', '--json');
+    t.match(json, { code: 0, stdout: new RegExp(`"skipped":${lostBytes},`) });
+    t.match(await cluster.cli('logs', 'short', '-n', '20000'), { code: 0, stderr: '' });
+
+    const chunks = await Array.fromAsync(cluster.client.logs('long', { last: 100_000 }));
+    t.equal(chunks.find(({ bytes }) => bytes.length > 0)?.skipped, 100_000 - (64 << 10));
+
+    for (const format of [[], ['--json']])
+      t.match(await readService('--since', '1h', '-n', '5', ...format), {
+        code: 74,
+        stderr: /node w1 does not respond/,
+      });
+    t.match(await readService('-n', '20000'), gap, 'the beforeRollout task');
+    await cluster.client.services.delete('web');
     await cluster.local.startWorker('w2').ready;
   });
 

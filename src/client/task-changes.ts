@@ -14,7 +14,7 @@ import { checkOptions, requireFields, requireFilter, requireValues } from './che
 import type { AnyWork, WithDates } from './handler-types.js';
 import { TaskCalls } from './task-calls.js';
 import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.js';
-import { checkJsonInput } from './tasks/check-input.js';
+import { checkSignalValue } from './tasks/check-input.js';
 import {
   type NamedRetryResult,
   type RetryChoices,
@@ -170,7 +170,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
   ): Promise<void> {
     checkOptions('signal', options, { requestId: true });
     const { requestId = randomString(this.caller.context.random, 16) } = options;
-    checkJsonInput(name, value);
+    checkSignalValue(name, value);
     const body = { name, requestId, payload: encodeValue(value) ?? 'null' };
     await this.caller.request('signalTask', { params: { id }, body });
   }

@@ -34,6 +34,13 @@ export function checkJsonInput(handler: string, input: unknown, options?: CheckO
     throw new InvalidInputError(`the input of '${handler}' is not JSON: ${problem}`);
 }
 
+/** The same check for the value of a signal. */
+export function checkSignalValue(name: string, value: unknown): void {
+  const problem = types.isUint8Array(value) ? null : explainNonJson('value', value);
+  if (problem !== null)
+    throw new InvalidInputError(`the value of the signal '${name}' is not JSON: ${problem}`);
+}
+
 /** Names the first part of a value that JSON would change or lose, with advice. */
 export function explainNonJson(
   subject: string,

@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient, Worker } from '../../../src/index.js';
+import { createHttpTransport, QuorateClient, Worker } from '../../../src/index.js';
 import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
 import t from '../../support/exact-tap.js';
 import { waitFor } from '../../support/wait.js';
@@ -130,6 +130,30 @@ t.test('the command from explain ends the wait, whatever its name', async (t) =>
     t.match(await client.waitFor(id, { timeout: '2m' }), { state: 'succeeded' }, name);
   }
   t.notOk(existsSync(join(folder, 'ran')));
+});
+
+t.test('signal keeps every digit of a long number', async (t) => {
+  const transport = createHttpTransport({
+    token: env['QUORATE_TOKEN'] as string,
+    parseNumber: (text) => `exactly ${text}`,
+  });
+  const reader = new QuorateClient({ managers, transport });
+  t.teardown(() => Promise.all([reader.close(), transport.close()]));
+
+  const [integer, decimal] = ['1234567890123456789', '0.12345678901234567890123'];
+  const cases = [
+    [integer, `exactly ${integer}`],
+    [decimal, `exactly ${decimal}`],
+    [
+      `{"ids":[-${integer}],"price":${decimal}}`,
+      { ids: [`exactly -${integer}`], price: `exactly ${decimal}` },
+    ],
+  ] as const;
+  for (const [text, stored] of cases) {
+    const { id } = await client.submit('receive', null);
+    t.match(await quorate(`signal ${id} paid ${text}`), { code: 0, stderr: '' }, text);
+    t.match(await reader.listCheckpoints(id), [{ kind: 'signal', value: stored }], text);
+  }
 });
 
 t.test('the command from init has the directory as one word', async (t) => {

@@ -104,6 +104,22 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   );
 });
 
+t.test('resume names the paused queue whose limit still holds the tasks back', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const { client } = cluster;
+  await client.queues.upsert('ses', { concurrency: 1 });
+  await client.queues.upsert('receipts', { limitedBy: 'ses' });
+  await client.queues.pause('ses');
+  await client.queues.pause('receipts');
+  const resume = (...flags: string[]) => cluster.cli('queues', 'resume', 'receipts', ...flags);
+
+  const stdout = /^state +paused$.*^held back by +queue ses is paused$/ms;
+  t.match(await resume(), { code: 0, stdout }, 'without tasks');
+  await client.submit('receipt', null, { queue: 'receipts', group: 'acme' });
+  t.match(await resume(), { code: 0, stdout });
+  t.match(await resume('--group', 'acme'), { stdout: /^held back by +queue ses is paused$/m });
+});
+
 t.test('lists have pages, and metrics have bounded labels', async (t) => {
   await client.submitMany(
     Array.from({ length: 120 }, (_, n) => ({

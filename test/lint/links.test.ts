@@ -144,24 +144,27 @@ t.test('every bench named in a document exists', async (t) => {
   );
 });
 
-t.test('no page of the package links to a folder that the package leaves out', async (t) => {
-  const { files: packed } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+t.test('no page of the package links to a file that the package leaves out', async (t) => {
+  const { files: entries } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     files: string[];
   };
-  const leftOut = packed.filter((entry) => entry.startsWith('!docs/')).map((it) => it.slice(1));
+  const leftOut = entries.filter((entry) => entry.startsWith('!docs/')).map((it) => it.slice(1));
   const isIn = (entries: string[], path: string): boolean =>
     entries.some((entry) => path === entry || path.startsWith(`${entry}/`));
+  // npm always packs the main README. An entry for it would match src/README.md as well.
   const isPacked = (path: string): boolean =>
-    (isIn(packed, path) || path.startsWith('src/')) && !isIn(leftOut, path);
+    isIn([...entries, 'README.md'], path) && !isIn(leftOut, path);
   t.same(leftOut, ['docs/decisions', 'docs/internals']);
 
-  const deadInPackage = [...documents]
-    .filter(([path]) => isPacked(path))
-    .flatMap(([path, text]) =>
-      [...text.matchAll(/\]\(([^)#\s]+)/g)]
-        .filter(([, link]) => isIn(leftOut, join(dirname(path), link as string)))
-        .map(([, link]) => `${path} links to ${link}`),
-    );
+  const isDead = (path: string, target: string): boolean =>
+    isPacked(path) ? !isPacked(target) : path.startsWith('src/') && isIn(leftOut, target);
+  const index = ['llms.txt', readFileSync(join(root, 'llms.txt'), 'utf8')] as const;
+  const deadInPackage = [...documents, index].flatMap(([path, text]) =>
+    // A link with a colon has a scheme, such as https.
+    [...text.matchAll(/\]\(([^)#:\s]+)[)#]/g)]
+      .filter(([, link]) => isDead(path, join(dirname(path), link as string)))
+      .map(([, link]) => `${path} links to ${link}`),
+  );
   t.same(deadInPackage, []);
 });
 

@@ -13,7 +13,6 @@
 import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Condition, Task } from '../../../model/task.js';
-import { hasRule } from '../../../model/versions.js';
 import {
   AFTER_ROLLBACK_FLAG,
   conditionOf,
@@ -54,10 +53,6 @@ export function checkRollback(
     `${name} has run after the failure, and may have undone the work of members that a retry does not repeat. If that work still exists, or if the retried members do not need it, retry with ${AFTER_ROLLBACK_FLAG} (afterRollback in the SDK). Otherwise, submit the workflow again`,
   );
 }
-
-/** The leader makes the check that `apply` leaves out until an upgrade is finished. */
-export const checkRollbackDuringUpgrade: typeof checkRollback = (reader, task, command) =>
-  hasRule(reader.state, 'retriesAfterRollback') ? null : checkRollback(reader, task, command);
 
 function runsWorkAgain(task: Task, command: CommandOf<'retry'>): boolean {
   if (task.status.finishedAt === null) return task.options.kind === 'workflow';

@@ -3,7 +3,6 @@
  * then the search for the tasks that had ended because of it (workflows/cascades.ts).
  */
 
-import { checkRollbackDuringUpgrade } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { CommandOf, Outcome } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
@@ -21,6 +20,7 @@ import { proposeOne, requireSuccess, withCaller } from '../propose.js';
 import { requireTask } from '../read-consistency.js';
 import { findRecordedCall, identifyCall } from '../repeated-calls.js';
 import { type Dependents, listOrRetryDependents } from '../workflows/cascades.js';
+import { checkRollbackDuringUpgrade } from '../workflows/rollbacks.js';
 import { readTaskView } from './view.js';
 
 /** A retry whose command has been accepted, or whose task had succeeded already. */

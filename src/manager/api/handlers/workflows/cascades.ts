@@ -3,7 +3,6 @@
  * of these finished tasks, so they are searched for and retried one batch at a time.
  */
 
-import { checkRollbackDuringUpgrade } from '../../../../cluster/commands/workflows/rollbacks.js';
 import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import { canSee, scopeOf } from '../../../../model/access/scope.js';
@@ -16,6 +15,7 @@ import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
 import { withCaller } from '../propose.js';
 import { describeRejection } from '../rejections.js';
+import { checkRollbackDuringUpgrade } from './rollbacks.js';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const MAX_REPORTED_REJECTIONS = 100;

@@ -89,7 +89,7 @@ function reportRejected(rejected: readonly TaskRejection[]): void {
   if (rejected.length === 0) return;
   for (const { id, detail } of rejected.slice(0, MAX_SHOWN))
     printStderr(`${id} was not tried again: ${detail}`);
-  if (rejected.length > MAX_SHOWN) printStderr('more tasks were not tried again');
+  if (rejected.length > MAX_SHOWN) printStderr('further dependents were not tried again either');
   process.exitCode = EXIT.failed;
 }
 

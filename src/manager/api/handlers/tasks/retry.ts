@@ -68,7 +68,14 @@ export function retryHandlers({ replica }: HandlersOptions) {
     // A task that has succeeded is no error if dependents were retried: an earlier retry of the
     // task may have left them out.
     const hasRetriedDependents = retriesDependents && dependents.ids.length > 0;
-    if (!hasRetriedDependents) requireSuccess(outcome, { replica, command, caller });
+    if (hasRetriedDependents) return dependents;
+
+    // The caller wanted only the dependents to run, so their refusal is the reason that matters.
+    const [refused] = dependents.rejected;
+    if (outcome.code === 'taskFinished' && refused)
+      throw new QuorateError(refused.code, refused.detail);
+
+    requireSuccess(outcome, { replica, command, caller });
     return dependents;
   }
 

@@ -10,6 +10,7 @@ import type { CommandOf, Outcome, Rejection } from '../../../../model/command.js
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/task.js';
 import { must } from '../../../../model/util/invariant.js';
+import type { ErrorCode } from '../../../../protocol/errors.js';
 import type { TaskRejection } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
@@ -35,7 +36,7 @@ interface Retry {
 
 export interface Dependents {
   readonly ids: string[];
-  readonly rejected: TaskRejection[];
+  readonly rejected: (TaskRejection & { readonly code: ErrorCode })[];
 }
 
 /**

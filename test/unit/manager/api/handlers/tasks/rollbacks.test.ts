@@ -163,6 +163,9 @@ for (const [when, options] of [
     ]);
     t.equal(getStatus('order:ship').state, 'failed');
 
+    await report('stock:count', 'succeeded');
+    await t.rejects(retry({}), REFUSED, 'a repeat after the success gives the same reason');
+
     const flagged = await retry({ afterRollback: true });
     t.same([flagged.dependents, flagged.rejectedDependents], [['order:ship'], undefined]);
   });

@@ -11,9 +11,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { printTable, progress, ratios, series, spread } from '../test/support/report.js';
-import { requireAtMost } from './support/verdict.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import { requireAtMost } from './support/verdict.ts';
 
 /** A million finished tasks exceed this bound if the agent keeps more of them than their index. */
 const MAX_START_MIB = 220;

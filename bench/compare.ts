@@ -9,8 +9,8 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { type BenchTarget, compare, LOADS, script } from './support/sides.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { type BenchTarget, compare, LOADS, script } from './support/sides.ts';
 
 const { values } = parseArgs({
   options: {
@@ -39,7 +39,7 @@ const build = (name: string, root: string): BenchTarget => ({
   name,
   root,
   async start() {
-    const launcher: typeof import('./support/quorate.js') = await import(
+    const launcher: typeof import('./support/quorate.ts') = await import(
       script(root, 'quorate.js')
     );
     return launcher.QuorateProcesses.start({ managers: 3 });

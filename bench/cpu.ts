@@ -6,13 +6,13 @@
  */
 import { mkdirSync, readdirSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { Remote } from '../test/support/processes.js';
-import { number, printTable, progress, series, spread } from '../test/support/report.js';
-import type { ClientLoad } from './support/client-load.js';
-import type { HttpLoad, LoadResult } from './support/http-load.js';
-import { QuorateProcesses } from './support/quorate.js';
-import type { Fleet } from './support/worker-fleet.js';
+import { cpuMs } from '../test/support/cpu-time.ts';
+import { Remote } from '../test/support/processes.ts';
+import { number, printTable, progress, series, spread } from '../test/support/report.ts';
+import type { ClientLoad } from './support/client-load.ts';
+import type { HttpLoad, LoadResult } from './support/http-load.ts';
+import { QuorateProcesses } from './support/quorate.ts';
+import type { Fleet } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
   options: {

@@ -10,10 +10,10 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
-import { number, printTable, progress, ratios, series, spread } from '../test/support/report.js';
-import type { Figures, Trial } from './support/crowd/loads.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
+import { number, printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import type { Figures, Trial } from './support/crowd/loads.ts';
 
 const { values } = parseArgs({
   options: {

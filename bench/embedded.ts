@@ -8,10 +8,10 @@
 import { join, resolve } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { fetchNode } from '../test/support/fetch-node.js';
-import { getAnonymousMiB } from '../test/support/memory.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote, remove, temporary } from '../test/support/processes.js';
+import { fetchNode } from '../test/support/fetch-node.ts';
+import { getAnonymousMiB } from '../test/support/memory.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote, remove, temporary } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -19,8 +19,8 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { startRedis } from './support/redis.js';
+} from '../test/support/report.ts';
+import { startRedis } from './support/redis.ts';
 
 const { values } = parseArgs({
   options: {

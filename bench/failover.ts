@@ -7,8 +7,8 @@ import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
-import { packageRoot } from '../test/support/package-root.js';
-import { waitFor } from '../test/support/processes.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { waitFor } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -17,8 +17,8 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { EtcdProcesses } from './support/etcd.js';
+} from '../test/support/report.ts';
+import { EtcdProcesses } from './support/etcd.ts';
 
 const { values } = parseArgs({
   options: { kills: { type: 'string', default: '20' }, base: { type: 'string' } },
@@ -42,10 +42,10 @@ async function gap(kill: () => Promise<unknown>, write: () => Promise<void>): Pr
 /** Starts managers and a client of the build in `root`. */
 async function startBuild(root: string) {
   const load = (path: string) => import(pathToFileURL(resolve(root, 'dist', path)).href);
-  const { QuorateProcesses }: typeof import('./support/quorate.js') = await load(
+  const { QuorateProcesses }: typeof import('./support/quorate.ts') = await load(
     'bench/support/quorate.js',
   );
-  const { QuorateClient }: typeof import('../src/client/index.js') =
+  const { QuorateClient }: typeof import('../src/client/index.ts') =
     await load('src/client/index.js');
 
   const cluster = await QuorateProcesses.start({ managers: 3 });

@@ -8,13 +8,13 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { QuorateClient } from '../src/client/index.js';
-import { waitFor } from '../test/support/processes.js';
-import { number, printTable, progress, series, spread } from '../test/support/report.js';
-import { limitCpu } from './support/cpu-limit.js';
-import { Fleet, type FleetCluster, MAX_STALL_MS, WATCHED } from './support/fleet.js';
-import type { LongPass } from './support/long-passes.js';
-import { QuorateProcesses } from './support/quorate.js';
+import { QuorateClient } from '../src/client/index.ts';
+import { waitFor } from '../test/support/processes.ts';
+import { number, printTable, progress, series, spread } from '../test/support/report.ts';
+import { limitCpu } from './support/cpu-limit.ts';
+import { Fleet, type FleetCluster, MAX_STALL_MS, WATCHED } from './support/fleet.ts';
+import type { LongPass } from './support/long-passes.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 
 const { values } = parseArgs({
   options: {

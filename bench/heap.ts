@@ -6,13 +6,13 @@
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { parsePackKey } from '../src/cluster/codec/records.js';
-import type { SpecRequest } from '../src/cluster/commands/tasks/spec.js';
-import type { Command } from '../src/model/command.js';
-import { revision, taskId } from '../src/model/ids.js';
-import { getNewestVersion, VERSIONS } from '../src/model/versions.js';
-import { liveRecords } from '../test/support/cluster/live-records.js';
-import { importBuilt } from '../test/support/import-built.js';
+import { parsePackKey } from '../src/cluster/codec/records.ts';
+import type { SpecRequest } from '../src/cluster/commands/tasks/spec.ts';
+import type { Command } from '../src/model/command.ts';
+import { revision, taskId } from '../src/model/ids.ts';
+import { getNewestVersion, VERSIONS } from '../src/model/versions.ts';
+import { liveRecords } from '../test/support/cluster/live-records.ts';
+import { importBuilt } from '../test/support/import-built.ts';
 
 /** The most that a task may take, as a multiple of the other build's figure. */
 const MAX_RATIO = 1.1;
@@ -102,13 +102,13 @@ async function loadBuild(root: string) {
     ...(await load('state/dirty-set')),
     ...(await load('state/restore')),
     ...(await load('state/usage')),
-  } as typeof import('../src/cluster/commands/apply.js') &
-    typeof import('../src/cluster/commands/tasks/spec.js') &
-    typeof import('../src/cluster/commands/command-batch.js') &
-    typeof import('../src/cluster/state/state.js') &
-    typeof import('../src/cluster/state/dirty-set.js') &
-    typeof import('../src/cluster/state/restore.js') &
-    typeof import('../src/cluster/state/usage.js');
+  } as typeof import('../src/cluster/commands/apply.ts') &
+    typeof import('../src/cluster/commands/tasks/spec.ts') &
+    typeof import('../src/cluster/commands/command-batch.ts') &
+    typeof import('../src/cluster/state/state.ts') &
+    typeof import('../src/cluster/state/dirty-set.ts') &
+    typeof import('../src/cluster/state/restore.ts') &
+    typeof import('../src/cluster/state/usage.ts');
 }
 
 function usedBytes(): number {

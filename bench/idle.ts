@@ -6,8 +6,8 @@
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { countWakeUps, cpuMs } from '../test/support/cpu-time.js';
-import { packageRoot } from '../test/support/package-root.js';
+import { countWakeUps, cpuMs } from '../test/support/cpu-time.ts';
+import { packageRoot } from '../test/support/package-root.ts';
 import {
   end,
   freePorts,
@@ -15,10 +15,10 @@ import {
   start,
   temporary,
   waitFor,
-} from '../test/support/processes.js';
-import { number, printTable, progress, writeResult } from '../test/support/report.js';
-import { startNomad } from './support/nomad.js';
-import { script } from './support/sides.js';
+} from '../test/support/processes.ts';
+import { number, printTable, progress, writeResult } from '../test/support/report.ts';
+import { startNomad } from './support/nomad.ts';
+import { script } from './support/sides.ts';
 
 const { values } = parseArgs({
   options: {
@@ -67,7 +67,7 @@ async function startAgent(): Promise<System> {
 
 /** Each build starts its own managers, because their flags may differ. */
 async function startBuild(name: string, root: string, size: Size): Promise<System> {
-  const launcher: typeof import('./support/quorate.js') = await import(script(root, 'quorate.js'));
+  const launcher: typeof import('./support/quorate.ts') = await import(script(root, 'quorate.js'));
   const { managers } = size;
   const quorate = await launcher.QuorateProcesses.start({ managers, hasDefaultLimits: true });
   const workers: Started[] = [];

@@ -8,8 +8,8 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -18,12 +18,12 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { atRest } from '../test/support/stolen.js';
-import type { Arrivals, Pickup } from './support/latency.js';
-import type { PickupLoad } from './support/latency-load.js';
-import { peer } from './support/peers.js';
-import { startRedis } from './support/redis.js';
+} from '../test/support/report.ts';
+import { atRest } from '../test/support/stolen.ts';
+import type { Arrivals, Pickup } from './support/latency.ts';
+import type { PickupLoad } from './support/latency-load.ts';
+import { peer } from './support/peers.ts';
+import { startRedis } from './support/redis.ts';
 
 const { values } = parseArgs({
   options: {
@@ -47,7 +47,7 @@ type Times = { readonly p50Ms: Series; readonly p99Ms: Series };
 
 async function startBuild(name: System['name'], root: string) {
   const support = resolve(root, 'dist/bench/support');
-  const launcher: typeof import('./support/quorate.js') = await import(`${support}/quorate.js`);
+  const launcher: typeof import('./support/quorate.ts') = await import(`${support}/quorate.js`);
   const quorate = await launcher.QuorateProcesses.start({ managers: 3 });
   const load = new Remote<PickupLoad, Pickup>(process.execPath, [`${support}/latency-load.js`]);
 

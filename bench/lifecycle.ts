@@ -9,9 +9,9 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { DEFAULT_LIMITS } from '../src/manager/shared/config.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
+import { DEFAULT_LIMITS } from '../src/manager/shared/config.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -20,12 +20,12 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { atRest } from '../test/support/stolen.js';
-import { peer, peersInstalled } from './support/peers.js';
-import { type Redis, startRedis, startReplicatedRedis } from './support/redis.js';
-import { script } from './support/sides.js';
-import type { Fleet, FleetTiming } from './support/worker-fleet.js';
+} from '../test/support/report.ts';
+import { atRest } from '../test/support/stolen.ts';
+import { peer, peersInstalled } from './support/peers.ts';
+import { type Redis, startRedis, startReplicatedRedis } from './support/redis.ts';
+import { script } from './support/sides.ts';
+import type { Fleet, FleetTiming } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
   options: {
@@ -111,7 +111,7 @@ const toLoad = ({ peerTasks: _, ...scenario }: Scenario) => ({
 
 /** The managers, client and workers are those of the build in `root`. */
 async function startQuorate(root: string, scenario: Scenario): Promise<Side> {
-  const launcher: typeof import('./support/quorate.js') = await import(script(root, 'quorate.js'));
+  const launcher: typeof import('./support/quorate.ts') = await import(script(root, 'quorate.js'));
   const quorate = await launcher.QuorateProcesses.start({ managers: 3 });
   const fleet = new Remote<Fleet, FleetTiming>(process.execPath, [
     script(packageRoot(), 'worker-fleet.js'),

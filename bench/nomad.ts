@@ -13,10 +13,10 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { atRest } from '../test/support/stolen.js';
-import { SLOT_MHZ, startNomad } from './support/nomad.js';
-import { getJson, QuorateProcesses } from './support/quorate.js';
+} from '../test/support/report.ts';
+import { atRest } from '../test/support/stolen.ts';
+import { SLOT_MHZ, startNomad } from './support/nomad.ts';
+import { getJson, QuorateProcesses } from './support/quorate.ts';
 
 const { values } = parseArgs({
   options: {

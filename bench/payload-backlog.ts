@@ -6,13 +6,13 @@
  */
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
-import type { ClusterView } from '../src/protocol/schemas/cluster.js';
-import { getAnonymousMiB } from '../test/support/memory.js';
-import { waitFor } from '../test/support/processes.js';
-import { number, printTable, progress } from '../test/support/report.js';
-import { createInput } from './support/payload.js';
-import { getJson, QuorateProcesses } from './support/quorate.js';
-import { requireAtMost } from './support/verdict.js';
+import type { ClusterView } from '../src/protocol/schemas/cluster.ts';
+import { getAnonymousMiB } from '../test/support/memory.ts';
+import { waitFor } from '../test/support/processes.ts';
+import { number, printTable, progress } from '../test/support/report.ts';
+import { createInput } from './support/payload.ts';
+import { getJson, QuorateProcesses } from './support/quorate.ts';
+import { requireAtMost } from './support/verdict.ts';
 
 const { values } = parseArgs({
   options: {

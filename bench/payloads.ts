@@ -11,9 +11,9 @@ import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
+import { cpuMs } from '../test/support/cpu-time.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -21,15 +21,15 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { atRest } from '../test/support/stolen.js';
-import type { Pickup } from './support/latency.js';
-import type { Completed, PayloadWindow } from './support/payload.js';
-import { peer, peersInstalled } from './support/peers.js';
-import { startRabbitMq } from './support/rabbitmq.js';
-import { startRedis } from './support/redis.js';
-import { script } from './support/sides.js';
-import { delaySyncs } from './support/sync-delay.js';
+} from '../test/support/report.ts';
+import { atRest } from '../test/support/stolen.ts';
+import type { Pickup } from './support/latency.ts';
+import type { Completed, PayloadWindow } from './support/payload.ts';
+import { peer, peersInstalled } from './support/peers.ts';
+import { startRabbitMq } from './support/rabbitmq.ts';
+import { startRedis } from './support/redis.ts';
+import { script } from './support/sides.ts';
+import { delaySyncs } from './support/sync-delay.ts';
 
 const { values } = parseArgs({
   options: {
@@ -91,7 +91,7 @@ const nameOf = (managers: number, variant: '' | 'TLS' | 'base' = ''): string =>
 /** Each build starts its own managers and load, because their flags and protocols may differ. */
 async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Promise<System> {
   const root = variant === 'base' ? resolve(values.base as string) : packageRoot();
-  const build: typeof import('./support/quorate.js') = await import(script(root, 'quorate.js'));
+  const build: typeof import('./support/quorate.ts') = await import(script(root, 'quorate.js'));
   const isProfiled = values.profile !== undefined && variant === '';
   const nodeFlags = isProfiled ? ['--cpu-prof', `--cpu-prof-dir=${values.profile}`] : [];
   const cluster = await build.QuorateProcesses.start({

@@ -10,9 +10,9 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs, promisify } from 'node:util';
-import { startAgent } from '../src/agent/index.js';
-import { end, remove, start, temporary } from '../test/support/processes.js';
-import { findPython } from '../test/support/python.js';
+import { startAgent } from '../src/agent/index.ts';
+import { end, remove, start, temporary } from '../test/support/processes.ts';
+import { findPython } from '../test/support/python.ts';
 import {
   printTable,
   progress,
@@ -20,8 +20,8 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { startRedis } from './support/redis.js';
+} from '../test/support/report.ts';
+import { startRedis } from './support/redis.ts';
 
 const { values } = parseArgs({
   options: {

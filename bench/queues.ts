@@ -4,10 +4,10 @@
  * [--rounds 3] [--warm 2] [--tasks 60000] [--groups 100000] [--held 1000000]`
  */
 import { parseArgs } from 'node:util';
-import { type QueueOptions, QuorateClient } from '../src/client/index.js';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { startPostgres } from '../test/support/postgres.js';
-import { Remote } from '../test/support/processes.js';
+import { type QueueOptions, QuorateClient } from '../src/client/index.ts';
+import { cpuMs } from '../test/support/cpu-time.ts';
+import { startPostgres } from '../test/support/postgres.ts';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -15,10 +15,10 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { peer } from './support/peers.js';
-import { QuorateProcesses } from './support/quorate.js';
-import type { Fleet } from './support/worker-fleet.js';
+} from '../test/support/report.ts';
+import { peer } from './support/peers.ts';
+import { QuorateProcesses } from './support/quorate.ts';
+import type { Fleet } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
   options: {

@@ -9,8 +9,8 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { end, Remote, temporary } from '../test/support/processes.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { end, Remote, temporary } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -18,8 +18,8 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import type { Figures, Load, Request } from './support/restart-application.js';
+} from '../test/support/report.ts';
+import type { Figures, Load, Request } from './support/restart-application.ts';
 
 /** A start follows `close()`, or `close()` and the loss of the page cache, or a SIGKILL. */
 type Start = 'deploy' | 'cold' | 'crash';

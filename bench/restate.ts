@@ -7,8 +7,8 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -16,11 +16,11 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import type { DurableLoad } from './support/durable-loads.js';
-import { peer } from './support/peers.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { startRestate } from './support/restate.js';
+} from '../test/support/report.ts';
+import type { DurableLoad } from './support/durable-loads.ts';
+import { peer } from './support/peers.ts';
+import { QuorateProcesses } from './support/quorate.ts';
+import { startRestate } from './support/restate.ts';
 
 /** `warm` is the number of rounds that are not counted. The default is 1. */
 const LOADS: Readonly<Record<string, DurableLoad & { readonly warm?: number }>> = {

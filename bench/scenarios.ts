@@ -12,9 +12,9 @@ import {
   listUnderLoad,
   loadScenarios,
   playScenario,
-} from '../test/integration/scenarios/scenario.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { printTable } from '../test/support/report.js';
+} from '../test/integration/scenarios/scenario.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { printTable } from '../test/support/report.ts';
 
 const { values } = parseArgs({
   options: {

@@ -7,13 +7,13 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
-import { QuorateClient } from '../src/client/index.js';
-import { silentLogger } from '../src/shared/logger.js';
-import { Worker } from '../src/worker/index.js';
-import { getAnonymousMiB } from '../test/support/memory.js';
-import { number, printTable, progress } from '../test/support/report.js';
-import { ACTIVITIES, handlers, prepare } from './support/mixed-load.js';
-import { QuorateProcesses } from './support/quorate.js';
+import { QuorateClient } from '../src/client/index.ts';
+import { silentLogger } from '../src/shared/logger.ts';
+import { Worker } from '../src/worker/index.ts';
+import { getAnonymousMiB } from '../test/support/memory.ts';
+import { number, printTable, progress } from '../test/support/report.ts';
+import { ACTIVITIES, handlers, prepare } from './support/mixed-load.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 
 const { values } = parseArgs({
   options: { minutes: { type: 'string', default: '60' } },

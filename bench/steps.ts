@@ -7,9 +7,9 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { startPostgres } from '../test/support/postgres.js';
-import { Remote } from '../test/support/processes.js';
+import { packageRoot } from '../test/support/package-root.ts';
+import { startPostgres } from '../test/support/postgres.ts';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -17,12 +17,12 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { LOADS, type Load } from '../test/support/step-loads.js';
-import { peer } from './support/peers.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { measureStepBytes, type Written } from './support/step-bytes.js';
-import type { StepLoad, StepTiming } from './support/step-load.js';
+} from '../test/support/report.ts';
+import { LOADS, type Load } from '../test/support/step-loads.ts';
+import { peer } from './support/peers.ts';
+import { QuorateProcesses } from './support/quorate.ts';
+import { measureStepBytes, type Written } from './support/step-bytes.ts';
+import type { StepLoad, StepTiming } from './support/step-load.ts';
 
 const { values } = parseArgs({
   options: {

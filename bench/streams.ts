@@ -10,13 +10,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
-import { printTable, progress, ratios, series, spread } from '../test/support/report.js';
-import type { QuorateProcesses } from './support/quorate.js';
-import type { Method, Request } from './support/stream-load.js';
-import { requireAtMost } from './support/verdict.js';
+import { cpuMs } from '../test/support/cpu-time.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
+import { printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import type { QuorateProcesses } from './support/quorate.ts';
+import type { Method, Request } from './support/stream-load.ts';
+import { requireAtMost } from './support/verdict.ts';
 
 const { values } = parseArgs({
   options: {

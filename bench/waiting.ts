@@ -9,10 +9,10 @@ import { execFileSync } from 'node:child_process';
 import { createRequire } from 'node:module';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { getAnonymousMiB } from '../test/support/memory.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { remove, temporary } from '../test/support/processes.js';
-import { createReminder, DAY_MS, scatter, submitOrders } from '../test/support/reminders.js';
+import { getAnonymousMiB } from '../test/support/memory.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { remove, temporary } from '../test/support/processes.ts';
+import { createReminder, DAY_MS, scatter, submitOrders } from '../test/support/reminders.ts';
 import {
   printTable,
   progress,
@@ -20,9 +20,9 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { startRedis } from './support/redis.js';
-import { requireAtLeast } from './support/verdict.js';
+} from '../test/support/report.ts';
+import { startRedis } from './support/redis.ts';
+import { requireAtLeast } from './support/verdict.ts';
 
 const { values } = parseArgs({
   options: {

@@ -6,15 +6,15 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { must } from '../src/model/util/invariant.js';
-import { getPeakMiB } from '../test/support/memory.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { Remote } from '../test/support/processes.js';
-import { printTable, progress, ratios, series, spread } from '../test/support/report.js';
-import type { DurableRequest } from './support/durable-application.js';
-import type { DurableLoad } from './support/durable-loads.js';
-import type { QuorateProcesses } from './support/quorate.js';
-import { script } from './support/sides.js';
+import { must } from '../src/model/util/invariant.ts';
+import { getPeakMiB } from '../test/support/memory.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { Remote } from '../test/support/processes.ts';
+import { printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import type { DurableRequest } from './support/durable-application.ts';
+import type { DurableLoad } from './support/durable-loads.ts';
+import type { QuorateProcesses } from './support/quorate.ts';
+import { script } from './support/sides.ts';
 
 interface Row {
   readonly load: DurableLoad;

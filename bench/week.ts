@@ -13,15 +13,15 @@ import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { QuorateClient } from '../src/client/index.js';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { getAnonymousMiB } from '../test/support/memory.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { end, freePorts, start, temporary, waitFor } from '../test/support/processes.js';
-import { number, printTable, progress, series, spread } from '../test/support/report.js';
-import { PacedCluster } from './support/paced-cluster.js';
-import { LOADS, type Load, prepare } from './support/paced-loads.js';
-import { requireAtLeast, requireAtMost } from './support/verdict.js';
+import { QuorateClient } from '../src/client/index.ts';
+import { cpuMs } from '../test/support/cpu-time.ts';
+import { getAnonymousMiB } from '../test/support/memory.ts';
+import { packageRoot } from '../test/support/package-root.ts';
+import { end, freePorts, start, temporary, waitFor } from '../test/support/processes.ts';
+import { number, printTable, progress, series, spread } from '../test/support/report.ts';
+import { PacedCluster } from './support/paced-cluster.ts';
+import { LOADS, type Load, prepare } from './support/paced-loads.ts';
+import { requireAtLeast, requireAtMost } from './support/verdict.ts';
 
 const { values } = parseArgs({
   options: {

@@ -11,7 +11,7 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
+import { packageRoot } from '../test/support/package-root.ts';
 import {
   number,
   printTable,
@@ -21,18 +21,18 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { bulk } from './width/groups/bulk.js';
-import { logs } from './width/groups/logs.js';
-import { operate } from './width/groups/operate.js';
-import { read } from './width/groups/read.js';
-import { results } from './width/groups/results.js';
-import { settings } from './width/groups/settings.js';
-import { start } from './width/groups/start.js';
-import { submit } from './width/groups/submit.js';
-import { testing } from './width/groups/testing.js';
-import { workflows } from './width/groups/workflows.js';
-import { type MeasuredRow, measureGroup, type Sample } from './width/measure.js';
+} from '../test/support/report.ts';
+import { bulk } from './width/groups/bulk.ts';
+import { logs } from './width/groups/logs.ts';
+import { operate } from './width/groups/operate.ts';
+import { read } from './width/groups/read.ts';
+import { results } from './width/groups/results.ts';
+import { settings } from './width/groups/settings.ts';
+import { start } from './width/groups/start.ts';
+import { submit } from './width/groups/submit.ts';
+import { testing } from './width/groups/testing.ts';
+import { workflows } from './width/groups/workflows.ts';
+import { type MeasuredRow, measureGroup, type Sample } from './width/measure.ts';
 
 const GROUPS = { start, testing, submit, read, bulk, logs, results, workflows, settings, operate };
 

@@ -4,7 +4,7 @@
  * `node dist/bench/workflows.js [--rounds 5] [--warm 2] [--fan-in 10000] [--chain 150]`
  */
 import { parseArgs } from 'node:util';
-import { Remote } from '../test/support/processes.js';
+import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -12,11 +12,11 @@ import {
   series,
   spread,
   writeResult,
-} from '../test/support/report.js';
-import { peer } from './support/peers.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { startRedis } from './support/redis.js';
-import type { WorkflowLoad, WorkflowTiming } from './support/workflow-load.js';
+} from '../test/support/report.ts';
+import { peer } from './support/peers.ts';
+import { QuorateProcesses } from './support/quorate.ts';
+import { startRedis } from './support/redis.ts';
+import type { WorkflowLoad, WorkflowTiming } from './support/workflow-load.ts';
 
 const { values } = parseArgs({
   options: {

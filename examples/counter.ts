@@ -16,7 +16,7 @@ import {
   Raft,
   serverId,
   term,
-} from '../raft/index.js';
+} from '../raft/index.ts';
 
 const ids = [1, 2, 3].map(serverId);
 const configuration = {

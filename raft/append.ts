@@ -3,15 +3,15 @@
  * out later, when the core's caller collects its effects with `drain`.
  */
 
-import { encodeConfiguration } from './codec.js';
-import type { Configuration, Entry, EntryKind } from './entry.js';
-import { plus } from './ids.js';
-import { entryCost } from './log.js';
-import { recordConfiguration } from './membership-history.js';
-import { addPeers } from './peers.js';
-import { settleLeaderReads } from './reads.js';
-import type { Leader, RaftState } from './state.js';
-import { writeEntry } from './write-queue.js';
+import { encodeConfiguration } from './codec.ts';
+import type { Configuration, Entry, EntryKind } from './entry.ts';
+import { plus } from './ids.ts';
+import { entryCost } from './log.ts';
+import { recordConfiguration } from './membership-history.ts';
+import { addPeers } from './peers.ts';
+import { settleLeaderReads } from './reads.ts';
+import type { Leader, RaftState } from './state.ts';
+import { writeEntry } from './write-queue.ts';
 
 /**
  * Appends an entry to the leader's log (paper section 5.3). The next drain will write the entry to

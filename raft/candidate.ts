@@ -7,17 +7,17 @@
  * rules R1 to R6 are in README.md.
  */
 
-import type { StepResult } from './event.js';
-import { NO_INDEX, NO_SERVER, nextTerm, type ServerId } from './ids.js';
-import { takeLeadership } from './leader.js';
-import { isElectionLost, isQuorum, isVoter, members } from './membership.js';
-import { mayCampaign } from './membership-history.js';
-import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { NO_FETCH } from './progress.js';
-import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.js';
-import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
-import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
+import type { StepResult } from './event.ts';
+import { NO_INDEX, NO_SERVER, nextTerm, type ServerId } from './ids.ts';
+import { takeLeadership } from './leader.ts';
+import { isElectionLost, isQuorum, isVoter, members } from './membership.ts';
+import { mayCampaign } from './membership-history.ts';
+import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.ts';
+import { ignored, OK } from './outcome.ts';
+import { NO_FETCH } from './progress.ts';
+import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.ts';
+import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.ts';
+import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.ts';
 
 /** Returns the reason why this server may not campaign, or null if it may. */
 export function checkCanCampaign(state: RaftState): string | null {

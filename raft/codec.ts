@@ -18,10 +18,10 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { type Configuration, ENTRY_KINDS, type Entry, type EntryKind } from './entry.js';
-import type { LogIndex, ServerId, Term } from './ids.js';
-import { unreachable } from './invariant.js';
-import { MESSAGE_TYPES, type Message } from './message.js';
+import { type Configuration, ENTRY_KINDS, type Entry, type EntryKind } from './entry.ts';
+import type { LogIndex, ServerId, Term } from './ids.ts';
+import { unreachable } from './invariant.ts';
+import { MESSAGE_TYPES, type Message } from './message.ts';
 
 export const CODEC_VERSION = 2;
 

@@ -7,18 +7,18 @@
  * rules R1 to R6 are in README.md.
  */
 
-import type { Effects } from './effects.js';
-import type { Entry } from './entry.js';
-import type { StepResult } from './event.js';
-import { type LogIndex, minIndex, NO_INDEX, plus, type ServerId } from './ids.js';
-import { invariant } from './invariant.js';
-import { entryCost } from './log.js';
-import { reachedByQuorum } from './membership.js';
-import { advanceChange } from './membership-change.js';
-import { ignored, OK } from './outcome.js';
-import { NO_FETCH } from './progress.js';
-import { endRepairIfComplete } from './repair.js';
-import { fetch, findPeer, type Leader, type ProposedRange, type RaftState } from './state.js';
+import type { Effects } from './effects.ts';
+import type { Entry } from './entry.ts';
+import type { StepResult } from './event.ts';
+import { type LogIndex, minIndex, NO_INDEX, plus, type ServerId } from './ids.ts';
+import { invariant } from './invariant.ts';
+import { entryCost } from './log.ts';
+import { reachedByQuorum } from './membership.ts';
+import { advanceChange } from './membership-change.ts';
+import { ignored, OK } from './outcome.ts';
+import { NO_FETCH } from './progress.ts';
+import { endRepairIfComplete } from './repair.ts';
+import { fetch, findPeer, type Leader, type ProposedRange, type RaftState } from './state.ts';
 
 /**
  * Commits the entries that are durable on a quorum, provided that the last of them is from the

@@ -3,9 +3,9 @@
  * and the code that runs the core, called the *shell*, carries it out.
  */
 
-import type { Entry, HardState, SnapshotMeta } from './entry.js';
-import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
-import type { Message } from './message.js';
+import type { Entry, HardState, SnapshotMeta } from './entry.ts';
+import type { LogIndex, ServerId, Term, WriteSeq } from './ids.ts';
+import type { Message } from './message.ts';
 
 /**
  * Asks the shell to write to disk. Write requests must become durable in the order of `seq`. The

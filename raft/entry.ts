@@ -4,7 +4,7 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import type { LogIndex, ServerId, Term } from './ids.js';
+import type { LogIndex, ServerId, Term } from './ids.ts';
 
 /**
  * A log has three kinds of entries. A new leader appends a `noop` (paper section 8). A `command`

@@ -6,9 +6,9 @@
  * rules R1 to R6 are in README.md.
  */
 
-import type { Entry, SnapshotMeta, TargetMembership } from './entry.js';
-import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
-import type { Message } from './message.js';
+import type { Entry, SnapshotMeta, TargetMembership } from './entry.ts';
+import type { LogIndex, ServerId, Term, WriteSeq } from './ids.ts';
+import type { Message } from './message.ts';
 
 /**
  * The inputs of the core. The core counts time in ticks, and the shell chooses how long a tick is.

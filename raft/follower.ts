@@ -6,10 +6,10 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { decodeConfiguration } from './codec.js';
-import { followCommit } from './commit.js';
-import type { Entry } from './entry.js';
-import type { StepResult } from './event.js';
+import { decodeConfiguration } from './codec.ts';
+import { followCommit } from './commit.ts';
+import type { Entry } from './entry.ts';
+import type { StepResult } from './event.ts';
 import {
   type LogIndex,
   maxIndex,
@@ -20,29 +20,29 @@ import {
   plus,
   type ServerId,
   type Term,
-} from './ids.js';
-import { areConsecutive } from './log.js';
-import { sameConfiguration, validateConfiguration } from './membership.js';
+} from './ids.ts';
+import { areConsecutive } from './log.ts';
+import { sameConfiguration, validateConfiguration } from './membership.ts';
 import {
   configurationAt,
   rebaseConfigurations,
   recordConfiguration,
   truncateConfigurations,
   validateConfigurationEntry,
-} from './membership-history.js';
-import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { NO_FETCH } from './progress.js';
-import { beginRepair, endRepairIfComplete, requestRepairBound, sendTailLost } from './repair.js';
-import { becomeFollower, restartTimer } from './roles.js';
-import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
+} from './membership-history.ts';
+import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.ts';
+import { ignored, OK } from './outcome.ts';
+import { NO_FETCH } from './progress.ts';
+import { beginRepair, endRepairIfComplete, requestRepairBound, sendTailLost } from './repair.ts';
+import { becomeFollower, restartTimer } from './roles.ts';
+import { MAX_TERM_OR_INDEX, type RaftState } from './state.ts';
 import {
   acknowledge,
   sendWhenDurable,
   writeEntry,
   writeSnapshot,
   writeTruncation,
-} from './write-queue.js';
+} from './write-queue.ts';
 
 /** Handles AppendEntries (paper figure 2). The caller has already adopted the message's term. */
 export function onAppendRequest(state: RaftState, message: AppendRequest): StepResult {

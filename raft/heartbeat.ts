@@ -4,9 +4,9 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { maxIndex, minIndex, NO_TERM, type ServerId } from './ids.js';
-import type { FollowerProgress } from './progress.js';
-import { findPeer, type Leader, type RaftState } from './state.js';
+import { maxIndex, minIndex, NO_TERM, type ServerId } from './ids.ts';
+import type { FollowerProgress } from './progress.ts';
+import { findPeer, type Leader, type RaftState } from './state.ts';
 
 /**
  * Sends a round of heartbeats to all peers (paper section 5.2). Responses confirm the leadership

@@ -11,12 +11,12 @@ export {
   encodeEntry,
   encodeMessage,
   entryKind,
-} from './codec.js';
-export * from './effects.js';
-export * from './entry.js';
-export type * from './event.js';
-export * from './ids.js';
-export { InvariantError } from './invariant.js';
+} from './codec.ts';
+export * from './effects.ts';
+export * from './entry.ts';
+export type * from './event.ts';
+export * from './ids.ts';
+export { InvariantError } from './invariant.ts';
 export {
   isVoter,
   members,
@@ -25,7 +25,7 @@ export {
   UNKNOWN_CLUSTER,
   validateConfiguration,
   validateTarget,
-} from './membership.js';
-export * from './message.js';
-export { Raft } from './raft.js';
-export * from './raft-types.js';
+} from './membership.ts';
+export * from './message.ts';
+export { Raft } from './raft.ts';
+export * from './raft-types.ts';

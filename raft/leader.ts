@@ -13,11 +13,11 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { appendAsLeader, hasTooMuchUncommitted, trackProposed } from './append.js';
-import { advanceLeaderCommit } from './commit.js';
-import type { Entry } from './entry.js';
-import type { StepResult } from './event.js';
-import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
+import { appendAsLeader, hasTooMuchUncommitted, trackProposed } from './append.ts';
+import { advanceLeaderCommit } from './commit.ts';
+import type { Entry } from './entry.ts';
+import type { StepResult } from './event.ts';
+import { getLastContact, sendHeartbeat, startRound } from './heartbeat.ts';
 import {
   type LogIndex,
   maxIndex,
@@ -27,12 +27,12 @@ import {
   plus,
   type ServerId,
   type Term,
-} from './ids.js';
-import { areConsecutive, entryCost, NO_DATA } from './log.js';
-import { isQuorum, isVoter, reachedByQuorum } from './membership.js';
-import { advanceCatchUpRounds, advanceChange } from './membership-change.js';
-import { type AppendResponse, type HeartbeatResponse, NO_ROUND, type TailLost } from './message.js';
-import { BUSY, ignored, OK } from './outcome.js';
+} from './ids.ts';
+import { areConsecutive, entryCost, NO_DATA } from './log.ts';
+import { isQuorum, isVoter, reachedByQuorum } from './membership.ts';
+import { advanceCatchUpRounds, advanceChange } from './membership-change.ts';
+import { type AppendResponse, type HeartbeatResponse, NO_ROUND, type TailLost } from './message.ts';
+import { BUSY, ignored, OK } from './outcome.ts';
 import {
   addToWindow,
   advanceMatch,
@@ -42,11 +42,11 @@ import {
   type FollowerProgress,
   isWindowFull,
   NO_FETCH,
-} from './progress.js';
-import { settleLeaderReads } from './reads.js';
-import { becomeFollower, becomeLeader } from './roles.js';
-import { fetch, findPeer, getLeader, type Leader, type RaftState } from './state.js';
-import { oldestWriteTicks } from './write-queue.js';
+} from './progress.ts';
+import { settleLeaderReads } from './reads.ts';
+import { becomeFollower, becomeLeader } from './roles.ts';
+import { fetch, findPeer, getLeader, type Leader, type RaftState } from './state.ts';
+import { oldestWriteTicks } from './write-queue.ts';
 
 /** A snapshot transfer counts as failed after this many election timeouts (trap A30). */
 export const SNAPSHOT_TIMEOUTS = 20;

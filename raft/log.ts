@@ -1,6 +1,6 @@
-import type { Entry, SnapshotMeta } from './entry.js';
-import { type LogIndex, NO_TERM, plus, type Term } from './ids.js';
-import { invariant } from './invariant.js';
+import type { Entry, SnapshotMeta } from './entry.ts';
+import { type LogIndex, NO_TERM, plus, type Term } from './ids.ts';
+import { invariant } from './invariant.ts';
 
 /** Every limit on bytes counts an entry as the size of its data plus this overhead. */
 export const ENTRY_OVERHEAD = 64;

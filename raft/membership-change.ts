@@ -6,10 +6,10 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { appendConfiguration, hasTooMuchUncommitted, trackProposed } from './append.js';
-import type { TargetMembership } from './entry.js';
-import type { StepResult } from './event.js';
-import { NO_INDEX, NO_SERVER } from './ids.js';
+import { appendConfiguration, hasTooMuchUncommitted, trackProposed } from './append.ts';
+import type { TargetMembership } from './entry.ts';
+import type { StepResult } from './event.ts';
+import { NO_INDEX, NO_SERVER } from './ids.ts';
 import {
   firstStep,
   leaveJoint,
@@ -17,14 +17,14 @@ import {
   members,
   toJoint,
   validateTarget,
-} from './membership.js';
-import { configurationAt, newestConfiguration } from './membership-history.js';
-import { BUSY, reject } from './outcome.js';
-import { advanceCatchUpRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
-import type { FollowerProgress } from './progress.js';
-import { findPeer, getLeader, type Leader, type RaftState } from './state.js';
-import { onTransferLeadership } from './transfer.js';
-import { isTarget } from './validate.js';
+} from './membership.ts';
+import { configurationAt, newestConfiguration } from './membership-history.ts';
+import { BUSY, reject } from './outcome.ts';
+import { advanceCatchUpRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.ts';
+import type { FollowerProgress } from './progress.ts';
+import { findPeer, getLeader, type Leader, type RaftState } from './state.ts';
+import { onTransferLeadership } from './transfer.ts';
+import { isTarget } from './validate.ts';
 
 /**
  * Starts a change of the membership (paper section 6, thesis chapter 4). The cluster goes through

@@ -8,12 +8,12 @@
  * rules R1 to R6 are in README.md.
  */
 
-import { decodeConfiguration } from './codec.js';
-import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from './entry.js';
-import { type LogIndex, NO_INDEX, type ServerId } from './ids.js';
-import { invariant } from './invariant.js';
-import { isVoter, members, sameConfiguration, validateConfiguration } from './membership.js';
-import type { RaftState } from './state.js';
+import { decodeConfiguration } from './codec.ts';
+import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from './entry.ts';
+import { type LogIndex, NO_INDEX, type ServerId } from './ids.ts';
+import { invariant } from './invariant.ts';
+import { isVoter, members, sameConfiguration, validateConfiguration } from './membership.ts';
+import type { RaftState } from './state.ts';
 
 /**
  * Returns the configuration in effect, which is the newest configuration in the log, whether or not

@@ -7,9 +7,9 @@
  * `next` holds the membership that the change will lead to.
  */
 
-import type { Configuration, TargetMembership } from './entry.js';
-import type { ServerId } from './ids.js';
-import { majority, majorityAmong, reachedByMajority } from './quorum.js';
+import type { Configuration, TargetMembership } from './entry.ts';
+import type { ServerId } from './ids.ts';
+import { majority, majorityAmong, reachedByMajority } from './quorum.ts';
 
 /** A configuration with only these voters. */
 export const plainConfiguration = (voters: readonly ServerId[]): Configuration => ({

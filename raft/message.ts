@@ -5,8 +5,8 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import type { Entry, SnapshotMeta } from './entry.js';
-import type { LogIndex, ServerId, Term } from './ids.js';
+import type { Entry, SnapshotMeta } from './entry.ts';
+import type { LogIndex, ServerId, Term } from './ids.ts';
 
 /**
  * Fields of every message. `term` is the sender's term; in a pre-vote request it is the term in

@@ -1,4 +1,4 @@
-import type { MembershipErrorReason, StepResult, TransferErrorReason } from './event.js';
+import type { MembershipErrorReason, StepResult, TransferErrorReason } from './event.ts';
 
 /** PERF: these results are shared objects, so that returning them allocates nothing. */
 export const OK: StepResult = Object.freeze({ code: 'ok' });

@@ -4,12 +4,12 @@
  * all entries that the log had when the round began. A short round shows that it is close behind.
  */
 
-import type { IndexedConfiguration } from './entry.js';
-import { type LogIndex, NO_INDEX } from './ids.js';
-import { members } from './membership.js';
-import { newestConfiguration } from './membership-history.js';
-import { createProgress, type FollowerProgress, NOT_MEASURED } from './progress.js';
-import type { Leader, RaftState } from './state.js';
+import type { IndexedConfiguration } from './entry.ts';
+import { type LogIndex, NO_INDEX } from './ids.ts';
+import { members } from './membership.ts';
+import { newestConfiguration } from './membership-history.ts';
+import { createProgress, type FollowerProgress, NOT_MEASURED } from './progress.ts';
+import type { Leader, RaftState } from './state.ts';
 
 /**
  * Adds the members of the newest committed configuration, and of all later configurations, to the

@@ -5,8 +5,8 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import { type LogIndex, NO_INDEX, NO_TERM, plus, type ServerId, type Term } from './ids.js';
-import { invariant } from './invariant.js';
+import { type LogIndex, NO_INDEX, NO_TERM, plus, type ServerId, type Term } from './ids.ts';
+import { invariant } from './invariant.ts';
 
 /** Stands for "no fetch is pending". The ids of fetches from storage begin at 1. */
 export const NO_FETCH = 0;

@@ -1,4 +1,4 @@
-import type { ServerId } from './ids.js';
+import type { ServerId } from './ids.ts';
 
 /** How many of `count` servers are a majority (paper section 5.1). */
 export const majority = (count: number): number => (count >> 1) + 1;

@@ -11,8 +11,8 @@ import type {
   HardState,
   IndexedConfiguration,
   SnapshotMeta,
-} from './entry.js';
-import type { LogIndex, ServerId, Term } from './ids.js';
+} from './entry.ts';
+import type { LogIndex, ServerId, Term } from './ids.ts';
 
 /** Limits and timing of a core. Times are in ticks. */
 export interface RaftOptions {

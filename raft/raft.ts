@@ -12,19 +12,19 @@ import {
   onPreVoteResponse,
   onTimeoutNow,
   onVoteResponse,
-} from './candidate.js';
-import { advanceLeaderCommit, deliverCommitted, onApplied, onApplyFetched } from './commit.js';
-import type { Effects } from './effects.js';
-import type { Configuration, Entry, SnapshotMeta } from './entry.js';
-import type { RaftEvent, StepResult } from './event.js';
+} from './candidate.ts';
+import { advanceLeaderCommit, deliverCommitted, onApplied, onApplyFetched } from './commit.ts';
+import type { Effects } from './effects.ts';
+import type { Configuration, Entry, SnapshotMeta } from './entry.ts';
+import type { RaftEvent, StepResult } from './event.ts';
 import {
   onAppendRequest,
   onDown,
   onHeartbeat,
   onInstallSnapshot,
   onReceiving,
-} from './follower.js';
-import { getLastContact } from './heartbeat.js';
+} from './follower.ts';
+import { getLastContact } from './heartbeat.ts';
 import {
   type LogIndex,
   minIndex,
@@ -34,8 +34,8 @@ import {
   type ServerId,
   type Term,
   type WriteSeq,
-} from './ids.js';
-import { invariant, unreachable } from './invariant.js';
+} from './ids.ts';
+import { invariant, unreachable } from './invariant.ts';
 import {
   hasHungDisk,
   leaderTick,
@@ -47,14 +47,14 @@ import {
   onUnreachable,
   propose,
   replicateAll,
-} from './leader.js';
-import { reachedByQuorum } from './membership.js';
-import { changeMembership } from './membership-change.js';
-import { configurationAt, mayCampaign, rebaseConfigurations } from './membership-history.js';
-import type { Message } from './message.js';
-import { HALTED, ignored, OK } from './outcome.js';
-import { NO_FETCH } from './progress.js';
-import type { RaftInit, RaftOptions, RaftStatus } from './raft-types.js';
+} from './leader.ts';
+import { reachedByQuorum } from './membership.ts';
+import { changeMembership } from './membership-change.ts';
+import { configurationAt, mayCampaign, rebaseConfigurations } from './membership-history.ts';
+import type { Message } from './message.ts';
+import { HALTED, ignored, OK } from './outcome.ts';
+import { NO_FETCH } from './progress.ts';
+import type { RaftInit, RaftOptions, RaftStatus } from './raft-types.ts';
 import {
   expireReads,
   onRead,
@@ -62,17 +62,17 @@ import {
   onReadIndexResponse,
   respondToRead,
   startReads,
-} from './reads.js';
-import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
-import { onRepairRequest, onRepairResponse } from './repair.js';
-import { becomeFollower, restartTimer } from './roles.js';
-import { createState } from './start.js';
-import { findPeer, getLeader, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
-import { getStatus } from './status.js';
-import { advanceTransfer, expireTransfer, onTransferLeadership } from './transfer.js';
-import { validateMessage } from './validate.js';
-import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
-import { hardStateDurable, issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
+} from './reads.ts';
+import { onMembershipRequest, onRemoved, requestMembership } from './removal.ts';
+import { onRepairRequest, onRepairResponse } from './repair.ts';
+import { becomeFollower, restartTimer } from './roles.ts';
+import { createState } from './start.ts';
+import { findPeer, getLeader, MAX_TERM_OR_INDEX, type RaftState } from './state.ts';
+import { getStatus } from './status.ts';
+import { advanceTransfer, expireTransfer, onTransferLeadership } from './transfer.ts';
+import { validateMessage } from './validate.ts';
+import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.ts';
+import { hardStateDurable, issueWrite, markPersisted, sendWhenDurable } from './write-queue.ts';
 
 /**
  * One server of a Raft cluster, without I/O: it takes events and returns effects. README.md says

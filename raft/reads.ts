@@ -11,13 +11,13 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import type { StepResult } from './event.js';
-import { getAckedRound, startRound } from './heartbeat.js';
-import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
-import { reachedByQuorum } from './membership.js';
-import type { ReadIndexRequest, ReadIndexResponse } from './message.js';
-import { BUSY, ignored, OK } from './outcome.js';
-import type { Follower, ForwardedRead, Leader, LeaderRead, RaftState } from './state.js';
+import type { StepResult } from './event.ts';
+import { getAckedRound, startRound } from './heartbeat.ts';
+import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.ts';
+import { reachedByQuorum } from './membership.ts';
+import type { ReadIndexRequest, ReadIndexResponse } from './message.ts';
+import { BUSY, ignored, OK } from './outcome.ts';
+import type { Follower, ForwardedRead, Leader, LeaderRead, RaftState } from './state.ts';
 
 /** The maximum number of pending reads. Any further read gets `busy`, or is not granted. */
 const MAX_PENDING_READS = 65536;

@@ -5,14 +5,14 @@
  * asks all members that it knows, until a member responds with `removed`.
  */
 
-import type { StepResult } from './event.js';
-import { NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
-import { members } from './membership.js';
-import { isExcluded, newestConfiguration } from './membership-history.js';
-import type { MembershipRequest, RemovalNotice } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { becomeFollower } from './roles.js';
-import type { RaftState } from './state.js';
+import type { StepResult } from './event.ts';
+import { NO_INDEX, NO_SERVER, type ServerId } from './ids.ts';
+import { members } from './membership.ts';
+import { isExcluded, newestConfiguration } from './membership-history.ts';
+import type { MembershipRequest, RemovalNotice } from './message.ts';
+import { ignored, OK } from './outcome.ts';
+import { becomeFollower } from './roles.ts';
+import type { RaftState } from './state.ts';
 
 /** Called when the election timer expires on a server that may not campaign. */
 export function requestMembership(state: RaftState): StepResult {

@@ -49,13 +49,13 @@
  * Reasons: docs/decisions/cluster.md#disk-damage.
  */
 
-import type { RepairMark } from './entry.js';
-import type { StepResult } from './event.js';
-import { type LogIndex, NO_INDEX, plus, type ServerId, type Term } from './ids.js';
-import type { RepairRequest, RepairResponse } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
-import { sendWhenDurable, writeHardState } from './write-queue.js';
+import type { RepairMark } from './entry.ts';
+import type { StepResult } from './event.ts';
+import { type LogIndex, NO_INDEX, plus, type ServerId, type Term } from './ids.ts';
+import type { RepairRequest, RepairResponse } from './message.ts';
+import { ignored, OK } from './outcome.ts';
+import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.ts';
+import { sendWhenDurable, writeHardState } from './write-queue.ts';
 
 /** Whether the server again has every committed entry that it may have acknowledged. */
 export const isRepaired = (repair: RepairMark, commit: LogIndex, lastTerm: Term): boolean =>

@@ -14,12 +14,12 @@ import {
   plus,
   type ServerId,
   type Term,
-} from './ids.js';
-import { invariant } from './invariant.js';
-import { entryCost } from './log.js';
-import { mayCampaign } from './membership-history.js';
-import { addPeers } from './peers.js';
-import { endReads } from './reads.js';
+} from './ids.ts';
+import { invariant } from './invariant.ts';
+import { entryCost } from './log.ts';
+import { mayCampaign } from './membership-history.ts';
+import { addPeers } from './peers.ts';
+import { endReads } from './reads.ts';
 import {
   getVotes,
   type Leader,
@@ -27,8 +27,8 @@ import {
   type RaftState,
   type RoleState,
   randomElectionTimeout,
-} from './state.js';
-import { hardStateDurable, writeHardState } from './write-queue.js';
+} from './state.ts';
+import { hardStateDurable, writeHardState } from './write-queue.ts';
 
 /** These fields are readonly in RaftState, so that only this file can assign them. */
 type Mutable = { term: Term; vote: ServerId; role: RoleState };

@@ -3,24 +3,24 @@
  * is the newest part of the log, which is kept in memory. state.ts describes each field.
  */
 
-import { decodeConfiguration } from './codec.js';
-import type { IndexedConfiguration } from './entry.js';
-import { type LogIndex, maxIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
-import { RaftLog } from './log.js';
-import { members, validateConfiguration } from './membership.js';
-import { recordConfiguration, validateConfigurationEntry } from './membership-history.js';
-import { NO_FETCH } from './progress.js';
-import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
-import { endRepairIfComplete } from './repair.js';
+import { decodeConfiguration } from './codec.ts';
+import type { IndexedConfiguration } from './entry.ts';
+import { type LogIndex, maxIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.ts';
+import { RaftLog } from './log.ts';
+import { members, validateConfiguration } from './membership.ts';
+import { recordConfiguration, validateConfigurationEntry } from './membership-history.ts';
+import { NO_FETCH } from './progress.ts';
+import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.ts';
+import { endRepairIfComplete } from './repair.ts';
 import {
   CONTEXT_SPACING,
   fetch,
   type RaftState,
   randomBits,
   randomElectionTimeout,
-} from './state.js';
-import { validateInitShape } from './validate.js';
-import { createWriteQueue } from './write-queue.js';
+} from './state.ts';
+import { validateInitShape } from './validate.ts';
+import { createWriteQueue } from './write-queue.ts';
 
 /**
  * The state of a server at its first boot or after a restart. Throws a RangeError if options or

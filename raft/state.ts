@@ -7,19 +7,19 @@
  * rules R1 to R6 are in README.md.
  */
 
-import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.js';
+import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.ts';
 import type {
   Configuration,
   Entry,
   IndexedConfiguration,
   RepairMark,
   SnapshotMeta,
-} from './entry.js';
-import { type LogIndex, NO_SERVER, type ServerId, type Term, type WriteSeq } from './ids.js';
-import type { RaftLog } from './log.js';
-import type { Message } from './message.js';
-import type { FollowerProgress } from './progress.js';
-import type { RaftOptions } from './raft-types.js';
+} from './entry.ts';
+import { type LogIndex, NO_SERVER, type ServerId, type Term, type WriteSeq } from './ids.ts';
+import type { RaftLog } from './log.ts';
+import type { Message } from './message.ts';
+import type { FollowerProgress } from './progress.ts';
+import type { RaftOptions } from './raft-types.ts';
 
 /** The largest term or index that is accepted. Below 2^53, so that additions stay exact. */
 export const MAX_TERM_OR_INDEX = 2 ** 52;

@@ -1,8 +1,8 @@
-import { plus } from './ids.js';
-import { newestConfiguration } from './membership-history.js';
-import type { RaftStatus } from './raft-types.js';
-import { repairUntil } from './repair.js';
-import { getLeader, type RaftState } from './state.js';
+import { plus } from './ids.ts';
+import { newestConfiguration } from './membership-history.ts';
+import type { RaftStatus } from './raft-types.ts';
+import { repairUntil } from './repair.ts';
+import { getLeader, type RaftState } from './state.ts';
 
 export function getStatus(state: RaftState): RaftStatus {
   const { role, log, writes, options } = state;

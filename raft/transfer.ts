@@ -6,12 +6,12 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import type { StepResult } from './event.js';
-import { NO_SERVER, type ServerId } from './ids.js';
-import { OK, reject } from './outcome.js';
-import { isActive } from './peers.js';
-import type { FollowerProgress } from './progress.js';
-import { findPeer, getLeader, type Leader, NO_TRANSFER_ROUND, type RaftState } from './state.js';
+import type { StepResult } from './event.ts';
+import { NO_SERVER, type ServerId } from './ids.ts';
+import { OK, reject } from './outcome.ts';
+import { isActive } from './peers.ts';
+import type { FollowerProgress } from './progress.ts';
+import { findPeer, getLeader, type Leader, NO_TRANSFER_ROUND, type RaftState } from './state.ts';
 
 /** Starts a transfer. If `to` is NO_SERVER, the leader chooses the successor. */
 export function onTransferLeadership(state: RaftState, to: ServerId): StepResult {

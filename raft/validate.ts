@@ -13,9 +13,9 @@ import {
   type RepairMark,
   type SnapshotMeta,
   type TargetMembership,
-} from './entry.js';
-import type { Message } from './message.js';
-import type { RaftInit } from './raft-types.js';
+} from './entry.ts';
+import type { Message } from './message.ts';
+import type { RaftInit } from './raft-types.ts';
 
 type Predicate = (value: unknown) => boolean;
 type FieldPredicates<Shape> = { readonly [Name in keyof Shape]-?: Predicate };

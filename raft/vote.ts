@@ -6,14 +6,14 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import type { StepResult } from './event.js';
-import { type LogIndex, NO_SERVER, type Term } from './ids.js';
-import type { PreVoteRequest, VoteRequest } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { notifyIfRemoved } from './removal.js';
-import { becomeFollower, castVote, restartTimer } from './roles.js';
-import type { RaftState } from './state.js';
-import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
+import type { StepResult } from './event.ts';
+import { type LogIndex, NO_SERVER, type Term } from './ids.ts';
+import type { PreVoteRequest, VoteRequest } from './message.ts';
+import { ignored, OK } from './outcome.ts';
+import { notifyIfRemoved } from './removal.ts';
+import { becomeFollower, castVote, restartTimer } from './roles.ts';
+import type { RaftState } from './state.ts';
+import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.ts';
 
 /**
  * Returns whether a candidate's log is at least as up to date as this server's log. The log with

@@ -7,8 +7,8 @@
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
-import type { WriteRequest } from './effects.js';
-import type { Entry, HardState, SnapshotMeta } from './entry.js';
+import type { WriteRequest } from './effects.ts';
+import type { Entry, HardState, SnapshotMeta } from './entry.ts';
 import {
   type LogIndex,
   maxIndex,
@@ -18,10 +18,10 @@ import {
   plus,
   type ServerId,
   type WriteSeq,
-} from './ids.js';
-import { invariant } from './invariant.js';
-import type { AppendResponse, Message } from './message.js';
-import type { RaftState, WriteQueue } from './state.js';
+} from './ids.ts';
+import { invariant } from './invariant.ts';
+import type { AppendResponse, Message } from './message.ts';
+import type { RaftState, WriteQueue } from './state.ts';
 
 export function createWriteQueue(durableIndex: LogIndex, commitWritten: LogIndex): WriteQueue {
   return {

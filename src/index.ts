@@ -1,3 +1,3 @@
 /** The client and the worker. Neither loads a native addon. */
-export * from './client/index.js';
-export * from './worker/index.js';
+export * from './client/index.ts';
+export * from './worker/index.ts';

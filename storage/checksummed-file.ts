@@ -6,8 +6,8 @@
 import * as fs from 'node:fs';
 import { dirname } from 'node:path';
 import { crc32 } from 'node:zlib';
-import { syncDirectorySync } from '../system/sync.js';
-import { replaceFileSync } from './files.js';
+import { syncDirectorySync } from '../system/sync.ts';
+import { replaceFileSync } from './files.ts';
 
 const computeChecksum = (text: string): string => crc32(text).toString(16).padStart(8, '0');
 

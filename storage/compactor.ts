@@ -6,8 +6,8 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { END_KEY, HEAD_KEY, LOG } from './keys.js';
-import { toFileName } from './leveldb/log.js';
+import { END_KEY, HEAD_KEY, LOG } from './keys.ts';
+import { toFileName } from './leveldb/log.ts';
 
 /** Methods that the types of `level` omit, because browsers lack them. */
 export interface Compactable {

@@ -19,15 +19,15 @@
 import { randomUUID } from 'node:crypto';
 import { linkSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Deferral } from './device.js';
-import { parseGeneration, STATE, stateKey } from './keys.js';
-import { parseLinkName, toLinkName } from './leveldb/links.js';
-import type { TableInfo } from './leveldb/log.js';
-import { findBlockDamage } from './leveldb/table.js';
-import { allocatePages, findTableDamage, readInto } from './leveldb-files.js';
-import { finish, formatErrorChain } from './read.js';
-import { damaged } from './record.js';
-import type { KeyRange } from './storage.js';
+import type { Deferral } from './device.ts';
+import { parseGeneration, STATE, stateKey } from './keys.ts';
+import { parseLinkName, toLinkName } from './leveldb/links.ts';
+import type { TableInfo } from './leveldb/log.ts';
+import { findBlockDamage } from './leveldb/table.ts';
+import { allocatePages, findTableDamage, readInto } from './leveldb-files.ts';
+import { finish, formatErrorChain } from './read.ts';
+import { damaged } from './record.ts';
+import type { KeyRange } from './storage.ts';
 
 /** The file is inside LevelDB's folder, so that it is moved or replaced together with the tables. */
 export const UNVERIFIED = 'UNVERIFIED';

@@ -1,4 +1,4 @@
-import type { KeyRange } from './storage.js';
+import type { KeyRange } from './storage.ts';
 
 /**
  * The port to a disk. A device is an ordered key-value store with atomic batches. Beside the store

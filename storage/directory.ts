@@ -28,10 +28,10 @@
 import { readdirSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { syncPath } from '../system/sync.js';
-import { getNextPath, writeFileDurably } from './files.js';
-import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
-import { StorageError } from './storage.js';
+import { syncPath } from '../system/sync.ts';
+import { getNextPath, writeFileDurably } from './files.ts';
+import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.ts';
+import { StorageError } from './storage.ts';
 
 export const POSITION = 'position';
 export const DATABASE = 'db';

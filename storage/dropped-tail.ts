@@ -31,11 +31,11 @@
  * Limits: docs/decisions/cluster.md#torn-writes.
  */
 
-import type { HardState, IndexedConfiguration, RepairMark } from '../raft/entry.js';
-import { logIndex, type ServerId, term } from '../raft/ids.js';
-import type { Device, DroppedTail } from './device.js';
-import { encodeHead, type Head, headHash, repairBoundsFromHead } from './head.js';
-import { HEAD_KEY } from './keys.js';
+import type { HardState, IndexedConfiguration, RepairMark } from '../raft/entry.ts';
+import { logIndex, type ServerId, term } from '../raft/ids.ts';
+import type { Device, DroppedTail } from './device.ts';
+import { encodeHead, type Head, headHash, repairBoundsFromHead } from './head.ts';
+import { HEAD_KEY } from './keys.ts';
 import {
   encodePosition,
   hasAllEntries,
@@ -43,9 +43,9 @@ import {
   type Position,
   repairBoundsFromPosition,
   settledPosition,
-} from './position.js';
-import { damaged, unrepairable } from './record.js';
-import { type RepairOptions, validateSlots } from './repair.js';
+} from './position.ts';
+import { damaged, unrepairable } from './record.ts';
+import { type RepairOptions, validateSlots } from './repair.ts';
 
 /** The head of an open device, and where its next position goes. */
 export interface OpenHead {

@@ -14,13 +14,13 @@
  * the engine refuses all further work.
  */
 
-import type { Entry, SnapshotMeta } from '../raft/entry.js';
-import type { LogIndex } from '../raft/ids.js';
-import { type Deferral, type Device, type DeviceBatch, toRange } from './device.js';
-import { decodeHead, type Head, serializeHead } from './head.js';
-import { describeKey, generationEnd, HEAD_KEY, logKey, parseStateKey, stateKey } from './keys.js';
-import { Overlay } from './overlay.js';
-import { assert, planWrite, type WritePlan } from './plan-write.js';
+import type { Entry, SnapshotMeta } from '../raft/entry.ts';
+import type { LogIndex } from '../raft/ids.ts';
+import { type Deferral, type Device, type DeviceBatch, toRange } from './device.ts';
+import { decodeHead, type Head, serializeHead } from './head.ts';
+import { describeKey, generationEnd, HEAD_KEY, logKey, parseStateKey, stateKey } from './keys.ts';
+import { Overlay } from './overlay.ts';
+import { assert, planWrite, type WritePlan } from './plan-write.ts';
 import {
   encodePosition,
   noteSuffices,
@@ -28,8 +28,8 @@ import {
   SLOT_BYTES,
   settledPosition,
   withReach,
-} from './position.js';
-import { formatErrorChain, readPages, verifyRecords } from './read.js';
+} from './position.ts';
+import { formatErrorChain, readPages, verifyRecords } from './read.ts';
 import {
   damaged,
   decodeLogRecord,
@@ -37,10 +37,10 @@ import {
   encodeRecord,
   RecordEncoder,
   toEntry,
-} from './record.js';
-import { type EngineOptions, type OpenResult, openDevice } from './recover.js';
-import { ChunkReader, ChunkSource } from './snapshots.js';
-import { Stage } from './stage-snapshot.js';
+} from './record.ts';
+import { type EngineOptions, type OpenResult, openDevice } from './recover.ts';
+import { ChunkReader, ChunkSource } from './snapshots.ts';
+import { Stage } from './stage-snapshot.ts';
 import {
   type KeyRange,
   type LocalSnapshot,
@@ -52,8 +52,8 @@ import {
   type Storage,
   type StorageBatch,
   StorageError,
-} from './storage.js';
-import { Sweeper } from './sweeper.js';
+} from './storage.ts';
+import { Sweeper } from './sweeper.ts';
 
 const PAGE_BYTES = 256 << 10;
 

@@ -6,13 +6,13 @@
 
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Compactor } from './compactor.js';
-import type { Deferral } from './device.js';
-import { type DataDirectory, dropQuarantine, TAILS } from './directory.js';
-import { writeFileDurably } from './files.js';
-import { findBlockDamage } from './leveldb/table.js';
-import { finish } from './read.js';
-import { damaged } from './record.js';
+import type { Compactor } from './compactor.ts';
+import type { Deferral } from './device.ts';
+import { type DataDirectory, dropQuarantine, TAILS } from './directory.ts';
+import { writeFileDurably } from './files.ts';
+import { findBlockDamage } from './leveldb/table.ts';
+import { finish } from './read.ts';
+import { damaged } from './record.ts';
 
 /** The file is inside LevelDB's folder, so that it is moved or replaced together with the tables. */
 const ERASED = 'ERASED';

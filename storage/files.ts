@@ -9,8 +9,8 @@
  */
 import * as fs from 'node:fs';
 import { dirname } from 'node:path';
-import { renameOverSync } from '../system/entries.js';
-import { syncDirectorySync, syncPath, writeAndSync, writeAndSyncSync } from '../system/sync.js';
+import { renameOverSync } from '../system/entries.ts';
+import { syncDirectorySync, syncPath, writeAndSync, writeAndSyncSync } from '../system/sync.ts';
 
 /**
  * Returns the path of the temporary file that will replace `path`. A crash may leave that file

@@ -1,11 +1,11 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import type { WriteRequest } from '../raft/effects.js';
-import type { SnapshotMeta } from '../raft/entry.js';
-import { syncPath } from '../system/sync.js';
-import { DATABASE, finishCreation, openDirectory, POSITION } from './directory.js';
-import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
-import { type SnapshotSource, type Storage, StorageError } from './storage.js';
+import type { WriteRequest } from '../raft/effects.ts';
+import type { SnapshotMeta } from '../raft/entry.ts';
+import { syncPath } from '../system/sync.ts';
+import { DATABASE, finishCreation, openDirectory, POSITION } from './directory.ts';
+import { type LevelStorageOptions, openLevelStorage } from './level-storage.ts';
+import { type SnapshotSource, type Storage, StorageError } from './storage.ts';
 
 /** The folder that holds the data until the data is complete. */
 const UNFINISHED = 'filling';

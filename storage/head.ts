@@ -1,8 +1,8 @@
 import { crc32 } from 'node:zlib';
-import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
-import { type LogIndex, logIndex, type Term, term } from '../raft/ids.js';
-import { HEAD_KEY } from './keys.js';
-import { damaged, decodeRecord, encodeRecord, readChecksum, writeUint53 } from './record.js';
+import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.ts';
+import { type LogIndex, logIndex, type Term, term } from '../raft/ids.ts';
+import { HEAD_KEY } from './keys.ts';
+import { damaged, decodeRecord, encodeRecord, readChecksum, writeUint53 } from './record.ts';
 
 /**
  * The head is the record that says where the log and the state stand after a batch. Every batch

@@ -12,12 +12,12 @@
  *   20 and 90         an empty log that begins after entry 50
  */
 
-import { logIndex, term } from '../raft/ids.js';
-import { type Device, toRange } from './device.js';
-import { type Head, hashMeta } from './head.js';
-import { LOG_END, logKey, parseLogIndex } from './keys.js';
-import { readPages } from './read.js';
-import { decodeLogRecord, type LogRecord } from './record.js';
+import { logIndex, term } from '../raft/ids.ts';
+import { type Device, toRange } from './device.ts';
+import { type Head, hashMeta } from './head.ts';
+import { LOG_END, logKey, parseLogIndex } from './keys.ts';
+import { readPages } from './read.ts';
+import { decodeLogRecord, type LogRecord } from './record.ts';
 
 /** The fields of a head that say where the log begins (after `base`) and where it ends. */
 export type LogBounds = Pick<Head, 'base' | 'baseHash' | 'lastIndex' | 'lastTerm' | 'lastHash'>;

@@ -1,4 +1,4 @@
-import type { LogIndex } from '../raft/ids.js';
+import type { LogIndex } from '../raft/ids.ts';
 
 /**
  * The key table. Numbers are big-endian, so that byte order is number order.

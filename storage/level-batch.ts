@@ -3,7 +3,7 @@
  * copy of the data together with the write. In classic-level 3.0.0, the chained form would keep
  * that copy until a full garbage collection, and V8 does not know how large the copy is.
  */
-import type { DeviceBatch } from './device.js';
+import type { DeviceBatch } from './device.ts';
 
 export type Operation =
   | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }

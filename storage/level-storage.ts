@@ -15,12 +15,12 @@ import * as fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Level } from 'level';
-import type { ServerId } from '../raft/ids.js';
-import { isOpenExclusively } from '../system/folder-lock.js';
-import { pinAddon } from './addon.js';
-import { type Compactable, Compactor } from './compactor.js';
-import { DeferredTables } from './deferred-tables.js';
-import type { Device, DeviceRecord, DroppedTail, ReadView, ScanRange } from './device.js';
+import type { ServerId } from '../raft/ids.ts';
+import { isOpenExclusively } from '../system/folder-lock.ts';
+import { pinAddon } from './addon.ts';
+import { type Compactable, Compactor } from './compactor.ts';
+import { DeferredTables } from './deferred-tables.ts';
+import type { Device, DeviceRecord, DroppedTail, ReadView, ScanRange } from './device.ts';
 import {
   DATABASE,
   type DataDirectory,
@@ -34,21 +34,21 @@ import {
   quarantineDatabase,
   toOpenError,
   unmarkDamaged,
-} from './directory.js';
-import { openStorage } from './engine.js';
-import { type Erasable, LevelEraser } from './erase.js';
-import type { Head } from './head.js';
-import { createBatches } from './level-batch.js';
-import { inspectFiles, type TornTail } from './leveldb-files.js';
-import { hasAllEntries, newestPosition } from './position.js';
-import { PositionFile, readBootId } from './position-file.js';
-import { formatErrorChain } from './read.js';
-import { damaged, describeDamage } from './record.js';
-import { type EngineOptions, verifyIdentity } from './recover.js';
-import { checkCanRebuild } from './repair.js';
-import { type Storage, StorageError } from './storage.js';
-import { correctTails, dropTails } from './torn-tails.js';
-import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.js';
+} from './directory.ts';
+import { openStorage } from './engine.ts';
+import { type Erasable, LevelEraser } from './erase.ts';
+import type { Head } from './head.ts';
+import { createBatches } from './level-batch.ts';
+import { inspectFiles, type TornTail } from './leveldb-files.ts';
+import { hasAllEntries, newestPosition } from './position.ts';
+import { PositionFile, readBootId } from './position-file.ts';
+import { formatErrorChain } from './read.ts';
+import { damaged, describeDamage } from './record.ts';
+import { type EngineOptions, verifyIdentity } from './recover.ts';
+import { checkCanRebuild } from './repair.ts';
+import { type Storage, StorageError } from './storage.ts';
+import { correctTails, dropTails } from './torn-tails.ts';
+import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.ts';
 
 // Pin the addon immediately, because a deployment may replace the addon's file before a database is
 // opened.

@@ -12,9 +12,9 @@
 
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import { decodeHead, type Head } from './head.js';
-import { HEAD_KEY } from './keys.js';
-import type { KeyVersion } from './leveldb/bytes.js';
+import { decodeHead, type Head } from './head.ts';
+import { HEAD_KEY } from './keys.ts';
+import type { KeyVersion } from './leveldb/bytes.ts';
 import {
   type Correction,
   type LogTail,
@@ -25,9 +25,9 @@ import {
   selectLogs,
   type TableInfo,
   toFileName,
-} from './leveldb/log.js';
-import { findBlockDamage, readFirstVersion } from './leveldb/table.js';
-import { isRecordIntact } from './record.js';
+} from './leveldb/log.ts';
+import { findBlockDamage, readFirstVersion } from './leveldb/table.ts';
+import { isRecordIntact } from './record.ts';
 
 /** The end of a file, which a crash may have left unfinished (docs/decisions/cluster.md#disks). */
 export interface TornTail {

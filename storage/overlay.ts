@@ -1,7 +1,7 @@
-import type { Device, DeviceRecord, ReadView, ScanRange } from './device.js';
-import { stateKey } from './keys.js';
-import { encodeRecord } from './record.js';
-import type { StateChange } from './storage.js';
+import type { Device, DeviceRecord, ReadView, ScanRange } from './device.ts';
+import { stateKey } from './keys.ts';
+import { encodeRecord } from './record.ts';
+import type { StateChange } from './storage.ts';
 
 /** A null value means that the key is deleted. */
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];

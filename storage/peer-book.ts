@@ -1,8 +1,8 @@
 import { join } from 'node:path';
-import type { LogIndex, ServerId } from '../raft/ids.js';
-import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.js';
-import { PEERS, START } from './directory.js';
-import { beginReplacement, getNextPath } from './files.js';
+import type { LogIndex, ServerId } from '../raft/ids.ts';
+import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.ts';
+import { PEERS, START } from './directory.ts';
+import { beginReplacement, getNextPath } from './files.ts';
 
 /** One boot of a disk, with the history that led to it (src/manager/peers/copied-disks.ts). */
 export interface BootRecord {

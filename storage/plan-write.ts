@@ -4,11 +4,11 @@
  * the checksum of the record before it, so the plan also says where that chain continues.
  */
 
-import type { Entry, HardState, SnapshotMeta } from '../raft/entry.js';
-import { logIndex, NO_SERVER, type Term } from '../raft/ids.js';
-import { sameConfiguration } from '../raft/membership.js';
-import { type Head, hashMeta } from './head.js';
-import type { StorageBatch } from './storage.js';
+import type { Entry, HardState, SnapshotMeta } from '../raft/entry.ts';
+import { logIndex, NO_SERVER, type Term } from '../raft/ids.ts';
+import { sameConfiguration } from '../raft/membership.ts';
+import { type Head, hashMeta } from './head.ts';
+import type { StorageBatch } from './storage.ts';
 
 /**
  * The changes that a batch makes on disk, computed from the head and the batch. All write requests

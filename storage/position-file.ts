@@ -2,12 +2,12 @@ import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
-import { SyncedFile } from '../system/sync.js';
-import type { Device } from './device.js';
-import { type DataDirectory, POSITION } from './directory.js';
-import { writeFileDurably } from './files.js';
-import { SLOT_BYTES } from './position.js';
-import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
+import { SyncedFile } from '../system/sync.ts';
+import type { Device } from './device.ts';
+import { type DataDirectory, POSITION } from './directory.ts';
+import { writeFileDurably } from './files.ts';
+import { SLOT_BYTES } from './position.ts';
+import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.ts';
 
 const BLOCK_BYTES = 4096;
 const MAGIC = Buffer.from('QUORATE1');

@@ -29,11 +29,11 @@
  */
 
 import { crc32 } from 'node:zlib';
-import type { HardState, RepairMark } from '../raft/entry.js';
-import { logIndex, serverId, term } from '../raft/ids.js';
-import type { Device } from './device.js';
-import type { Head } from './head.js';
-import { getUint53, setUint53 } from './record.js';
+import type { HardState, RepairMark } from '../raft/entry.ts';
+import { logIndex, serverId, term } from '../raft/ids.ts';
+import type { Device } from './device.ts';
+import type { Head } from './head.ts';
+import { getUint53, setUint53 } from './record.ts';
 
 export interface Position {
   /**

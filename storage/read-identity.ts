@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
-import { CREATING, isIgnored, openDirectory, POSITION, toOpenError } from './directory.js';
-import { PositionFile } from './position-file.js';
-import { decodeIdentity } from './recover.js';
-import type { StorageIdentity } from './storage.js';
+import { CREATING, isIgnored, openDirectory, POSITION, toOpenError } from './directory.ts';
+import { PositionFile } from './position-file.ts';
+import { decodeIdentity } from './recover.ts';
+import type { StorageIdentity } from './storage.ts';
 
 /**
  * Reads the identity of a data directory without opening its database. Resolves to null if the

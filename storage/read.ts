@@ -1,8 +1,8 @@
-import { type Device, type DeviceRecord, toRange } from './device.js';
-import type { Head } from './head.js';
-import { END_KEY, generationEnd, parseGeneration, parseStateKey, stateKey } from './keys.js';
-import { damaged, decodeRecord } from './record.js';
-import { type KeyRange, StorageError } from './storage.js';
+import { type Device, type DeviceRecord, toRange } from './device.ts';
+import type { Head } from './head.ts';
+import { END_KEY, generationEnd, parseGeneration, parseStateKey, stateKey } from './keys.ts';
+import { damaged, decodeRecord } from './record.ts';
+import { type KeyRange, StorageError } from './storage.ts';
 
 /**
  * Receives verified records of the state, in the order of their keys. A value is valid only during

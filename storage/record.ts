@@ -5,10 +5,10 @@
  */
 
 import { crc32 } from 'node:zlib';
-import { decodeEntry, encodedEntryBytes, encodeEntryInto } from '../raft/codec.js';
-import type { Entry } from '../raft/entry.js';
-import { describeKey } from './keys.js';
-import { StorageError } from './storage.js';
+import { decodeEntry, encodedEntryBytes, encodeEntryInto } from '../raft/codec.ts';
+import type { Entry } from '../raft/entry.ts';
+import { describeKey } from './keys.ts';
+import { StorageError } from './storage.ts';
 
 const CHECKSUM_BYTES = 4;
 

@@ -12,8 +12,8 @@
  * If a check finds damage, repair.ts drops the damaged data, and the checks run once more.
  */
 
-import { decodeConfiguration, entryKind } from '../raft/codec.js';
-import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
+import { decodeConfiguration, entryKind } from '../raft/codec.ts';
+import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from '../raft/entry.ts';
 import {
   type LogIndex,
   NO_INDEX,
@@ -21,12 +21,12 @@ import {
   NO_TERM,
   type ServerId,
   type Term,
-} from '../raft/ids.js';
-import { type Device, toRange } from './device.js';
-import { type OpenHead, recordDroppedTail } from './dropped-tail.js';
-import { decodeHead, encodeHead, type Head, headHash } from './head.js';
-import { type ChainEnd, createEmptyLog } from './intact-log.js';
-import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
+} from '../raft/ids.ts';
+import { type Device, toRange } from './device.ts';
+import { type OpenHead, recordDroppedTail } from './dropped-tail.ts';
+import { decodeHead, encodeHead, type Head, headHash } from './head.ts';
+import { type ChainEnd, createEmptyLog } from './intact-log.ts';
+import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.ts';
 import {
   encodePosition,
   isHeadConsistent,
@@ -34,7 +34,7 @@ import {
   type Position,
   settledPosition,
   slotToOverwrite,
-} from './position.js';
+} from './position.ts';
 import {
   finish,
   newestGeneration,
@@ -42,7 +42,7 @@ import {
   readPages,
   type StateVisitor,
   verifyState,
-} from './read.js';
+} from './read.ts';
 import {
   damaged,
   decodeLogRecord,
@@ -51,9 +51,9 @@ import {
   encodeRecord,
   type LogRecord,
   toEntry,
-} from './record.js';
-import { repairDevice } from './repair.js';
-import { type KeyRange, type LogSize, StorageError, type StorageIdentity } from './storage.js';
+} from './record.ts';
+import { repairDevice } from './repair.ts';
+import { type KeyRange, type LogSize, StorageError, type StorageIdentity } from './storage.ts';
 
 export interface EngineOptions {
   readonly clusterId: string;

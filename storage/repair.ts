@@ -22,12 +22,12 @@
  * raft/repair.ts has the source and the proof.
  */
 
-import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
-import { logIndex, NO_INDEX, NO_TERM, type ServerId } from '../raft/ids.js';
-import { type Device, toRange } from './device.js';
-import { decodeHead, encodeHead, type Head, headHash, repairBoundsFromHead } from './head.js';
-import { createEmptyLog, findIntactLog, type LogBounds } from './intact-log.js';
-import { HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
+import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.ts';
+import { logIndex, NO_INDEX, NO_TERM, type ServerId } from '../raft/ids.ts';
+import { type Device, toRange } from './device.ts';
+import { decodeHead, encodeHead, type Head, headHash, repairBoundsFromHead } from './head.ts';
+import { createEmptyLog, findIntactLog, type LogBounds } from './intact-log.ts';
+import { HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.ts';
 import {
   encodePosition,
   isDamagedPosition,
@@ -38,16 +38,16 @@ import {
   type Slots,
   settledPosition,
   slotToOverwrite,
-} from './position.js';
-import { newestGeneration, readPages, verifyState } from './read.js';
+} from './position.ts';
+import { newestGeneration, readPages, verifyState } from './read.ts';
 import {
   decodeRecord,
   describeDamage,
   encodeRecord,
   HARD_STATE_UNKNOWN,
   unrepairable,
-} from './record.js';
-import { StorageError } from './storage.js';
+} from './record.ts';
+import { StorageError } from './storage.ts';
 
 export interface RepairOptions {
   readonly serverId: ServerId;

@@ -8,9 +8,9 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Entry, SnapshotMeta } from '../raft/entry.js';
-import { DATABASE, POSITION } from './directory.js';
-import { decodeHead, type Head } from './head.js';
+import type { Entry, SnapshotMeta } from '../raft/entry.ts';
+import { DATABASE, POSITION } from './directory.ts';
+import { decodeHead, type Head } from './head.ts';
 import {
   describeKey,
   generationEnd,
@@ -23,15 +23,15 @@ import {
   parseStateKey,
   STATE,
   stateKey,
-} from './keys.js';
-import type { KeyVersion } from './leveldb/bytes.js';
-import { DamagedDatabase, type LostRange } from './leveldb/damaged.js';
-import { newestPosition } from './position.js';
-import { parsePositionFile } from './position-file.js';
-import { decodeLogRecord, decodeRecord, encodeRecord, isRecordIntact, toEntry } from './record.js';
-import { decodeIdentity } from './recover.js';
-import { ChunkSource } from './snapshots.js';
-import type { StateChange, StorageIdentity } from './storage.js';
+} from './keys.ts';
+import type { KeyVersion } from './leveldb/bytes.ts';
+import { DamagedDatabase, type LostRange } from './leveldb/damaged.ts';
+import { newestPosition } from './position.ts';
+import { parsePositionFile } from './position-file.ts';
+import { decodeLogRecord, decodeRecord, encodeRecord, isRecordIntact, toEntry } from './record.ts';
+import { decodeIdentity } from './recover.ts';
+import { ChunkSource } from './snapshots.ts';
+import type { StateChange, StorageIdentity } from './storage.ts';
 
 /**
  * The readable parts of a damaged data directory. Values in tables stay on disk until they are

@@ -22,11 +22,11 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { crc32 } from 'node:zlib';
-import type { SnapshotMeta } from '../raft/entry.js';
-import type { DeviceRecord } from './device.js';
-import { parseStateKey } from './keys.js';
-import { decodeRecord, getUint53, writeUint53 } from './record.js';
-import { type SnapshotSource, StorageError } from './storage.js';
+import type { SnapshotMeta } from '../raft/entry.ts';
+import type { DeviceRecord } from './device.ts';
+import { parseStateKey } from './keys.ts';
+import { decodeRecord, getUint53, writeUint53 } from './record.ts';
+import { type SnapshotSource, StorageError } from './storage.ts';
 
 export const CHUNK_BYTES = 256 << 10;
 const FORMAT = 1;

@@ -1,6 +1,6 @@
-import type { SnapshotMeta } from '../raft/entry.js';
-import type { ChunkReader } from './snapshots.js';
-import { type SnapshotStage, StorageError } from './storage.js';
+import type { SnapshotMeta } from '../raft/entry.ts';
+import type { ChunkReader } from './snapshots.ts';
+import { type SnapshotStage, StorageError } from './storage.ts';
 
 /**
  * A stage is `open` while chunks arrive, and `finished` when all are on disk. The engine then sets

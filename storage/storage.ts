@@ -4,9 +4,9 @@
  * test/unit/storage/ runs against both. Only one `write` may be pending at a time.
  */
 
-import type { WriteRequest } from '../raft/effects.js';
-import type { Entry, HardState, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
-import type { LogIndex, ServerId, Term } from '../raft/ids.js';
+import type { WriteRequest } from '../raft/effects.ts';
+import type { Entry, HardState, IndexedConfiguration, SnapshotMeta } from '../raft/entry.ts';
+import type { LogIndex, ServerId, Term } from '../raft/ids.ts';
 
 /** Sets a state record, or deletes it if the value is null (src/cluster/codec/records.ts). */
 export interface StateChange {

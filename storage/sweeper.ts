@@ -1,5 +1,5 @@
-import { type Device, toRange } from './device.js';
-import { generationEnd, logKey, stateKey } from './keys.js';
+import { type Device, toRange } from './device.ts';
+import { generationEnd, logKey, stateKey } from './keys.ts';
 
 const BATCH_RECORDS = 256;
 const PAGE_BYTES = 64 << 10;

@@ -8,12 +8,12 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import { syncPath } from '../system/sync.js';
-import type { DroppedTail } from './device.js';
-import { createDirectory, type DataDirectory, IN_DOUBT, LAST_WRITE, TAILS } from './directory.js';
-import { writeFileDurably } from './files.js';
-import type { Head } from './head.js';
-import type { TornTail } from './leveldb-files.js';
+import { syncPath } from '../system/sync.ts';
+import type { DroppedTail } from './device.ts';
+import { createDirectory, type DataDirectory, IN_DOUBT, LAST_WRITE, TAILS } from './directory.ts';
+import { writeFileDurably } from './files.ts';
+import type { Head } from './head.ts';
+import type { TornTail } from './leveldb-files.ts';
 
 const MAX_KEPT_TAILS = 8;
 

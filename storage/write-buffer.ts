@@ -1,5 +1,5 @@
 import { statfsSync } from 'node:fs';
-import type { ServerId } from '../raft/ids.js';
+import type { ServerId } from '../raft/ids.ts';
 
 const MIB = 1 << 20;
 const MIN_BUFFER_MIB = 6;

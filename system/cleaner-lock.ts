@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { closeSync, constants, openSync } from 'node:fs';
-import { isLinux } from './platform.js';
+import { isLinux } from './platform.ts';
 
 export interface CleanerLock {
   /** May be called more than once. */

@@ -1,6 +1,6 @@
 /** File names, renames and links, in the cases where Windows differs from other systems. */
 import * as fs from 'node:fs';
-import { hasCode, isWindows } from './platform.js';
+import { hasCode, isWindows } from './platform.ts';
 
 const RENAME_WAIT_MS = 1000;
 const RETRY_MS = 10;

@@ -11,10 +11,10 @@ import {
 } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { basename, dirname, join } from 'node:path';
-import { connectToSocket, openShortPath, removeSocket } from './local-socket.js';
-import { listenOnPipe } from './named-pipe.js';
-import { createRandomName, hasCode, isWindows } from './platform.js';
-import { createOwnDirectory } from './root-directory.js';
+import { connectToSocket, openShortPath, removeSocket } from './local-socket.ts';
+import { listenOnPipe } from './named-pipe.ts';
+import { createRandomName, hasCode, isWindows } from './platform.ts';
+import { createOwnDirectory } from './root-directory.ts';
 
 /**
  * libuv's flag UV_FS_O_EXLOCK on Windows, which prevents any other handle from having the file

@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import * as fs from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { basename, dirname, resolve } from 'node:path';
-import { connectToPipe, listenOnPipe } from './named-pipe.js';
-import { createRandomName, hasCode, isWindows } from './platform.js';
+import { connectToPipe, listenOnPipe } from './named-pipe.ts';
+import { createRandomName, hasCode, isWindows } from './platform.ts';
 
 const BACKLOG = 1024;
 

@@ -11,7 +11,7 @@
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { createRandomName } from './platform.js';
+import { createRandomName } from './platform.ts';
 
 const PIPES = '\\\\.\\pipe\\';
 const SECRET_BYTES = 16;

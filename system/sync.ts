@@ -6,7 +6,7 @@
  * loaded only when they are used.
  */
 import * as fs from 'node:fs';
-import { hasCode, isWindows } from './platform.js';
+import { hasCode, isWindows } from './platform.ts';
 
 /** Syncs a file or a directory. On Windows it syncs only files, which must be writable. */
 export async function syncPath(path: string): Promise<void> {

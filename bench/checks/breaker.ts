@@ -7,17 +7,17 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../../test/support/package-root.js';
-import { printTable } from '../../test/support/report.js';
-import { loadBuild } from '../../test/support/scheduler/cluster.js';
-import { mean } from '../../test/support/scheduler/replay.js';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { printTable } from '../../test/support/report.ts';
+import { loadBuild } from '../../test/support/scheduler/cluster.ts';
+import { mean } from '../../test/support/scheduler/replay.ts';
 import {
   drawSituation,
   FAMILIES,
   playSituation,
   type Score,
-} from '../../test/support/scheduler/situations.js';
-import { requireAtMost } from '../support/verdict.js';
+} from '../../test/support/scheduler/situations.ts';
+import { requireAtMost } from '../support/verdict.ts';
 
 const { values } = parseArgs({
   options: {

@@ -1,4 +1,4 @@
-import { type ListParts, runProgram, runTests } from '../../test/runner/checks/part.js';
+import { type ListParts, runProgram, runTests } from '../../test/runner/checks/part.ts';
 
 export const listParts: ListParts = (size) => [
   {

@@ -5,12 +5,12 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { QuorateClient } from '../../src/client/index.js';
-import { Worker } from '../../src/worker/index.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { waitFor } from '../../test/support/processes.js';
-import { number, printTable, progress } from '../../test/support/report.js';
-import { QuorateProcesses } from '../support/quorate.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { Worker } from '../../src/worker/index.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { waitFor } from '../../test/support/processes.ts';
+import { number, printTable, progress } from '../../test/support/report.ts';
+import { QuorateProcesses } from '../support/quorate.ts';
 
 const MAX_IDLE_SHARE = 0.05;
 const MAX_LATE_MS = 2000;

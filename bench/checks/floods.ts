@@ -6,12 +6,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
-import { QuorateClient } from '../../src/client/index.js';
-import { waitFor } from '../../test/support/processes.js';
-import { number, printTable, progress } from '../../test/support/report.js';
-import { limitCpu } from '../support/cpu-limit.js';
-import { Fleet, WATCHED } from '../support/fleet.js';
-import { QuorateProcesses } from '../support/quorate.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { waitFor } from '../../test/support/processes.ts';
+import { number, printTable, progress } from '../../test/support/report.ts';
+import { limitCpu } from '../support/cpu-limit.ts';
+import { Fleet, WATCHED } from '../support/fleet.ts';
+import { QuorateProcesses } from '../support/quorate.ts';
 
 const { values } = parseArgs({
   options: {

@@ -10,12 +10,12 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Level } from 'level';
-import { QuorateClient } from '../../src/client/index.js';
-import { Worker } from '../../src/worker/index.js';
-import { DATABASE } from '../../storage/directory.js';
-import { remove, temporary, waitFor } from '../../test/support/processes.js';
-import { number, printTable, progress } from '../../test/support/report.js';
-import { QuorateProcesses } from '../support/quorate.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { Worker } from '../../src/worker/index.ts';
+import { DATABASE } from '../../storage/directory.ts';
+import { remove, temporary, waitFor } from '../../test/support/processes.ts';
+import { number, printTable, progress } from '../../test/support/report.ts';
+import { QuorateProcesses } from '../support/quorate.ts';
 
 /** The largest allowed ratio of size to content. */
 const LIMIT = 3;

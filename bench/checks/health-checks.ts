@@ -7,13 +7,13 @@
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { IMAGE, PrivateEngine } from '../../test/support/containers/private-engine.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { packageRoot } from '../../test/support/package-root.js';
-import { temporary, waitFor } from '../../test/support/processes.js';
-import { printTable, ratios, series, spread } from '../../test/support/report.js';
-import { requireAtLeast, requireAtMost } from '../support/verdict.js';
+import { IMAGE, PrivateEngine } from '../../test/support/containers/private-engine.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { temporary, waitFor } from '../../test/support/processes.ts';
+import { printTable, ratios, series, spread } from '../../test/support/report.ts';
+import { requireAtLeast, requireAtMost } from '../support/verdict.ts';
 
 const { values } = parseArgs({
   options: {

@@ -9,15 +9,15 @@ import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
-import { QuorateClient, Worker } from '../../src/index.js';
-import { withSystemCa } from '../../src/protocol/token.js';
-import { silentLogger } from '../../src/shared/logger.js';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { packageRoot } from '../../test/support/package-root.js';
-import { end, freePorts, temporary, waitFor } from '../../test/support/processes.js';
-import { PYTHON } from '../../test/support/python.js';
-import { number, printTable } from '../../test/support/report.js';
-import { startNginx } from '../support/nginx.js';
+import { QuorateClient, Worker } from '../../src/index.ts';
+import { withSystemCa } from '../../src/protocol/token.ts';
+import { silentLogger } from '../../src/shared/logger.ts';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { end, freePorts, temporary, waitFor } from '../../test/support/processes.ts';
+import { PYTHON } from '../../test/support/python.ts';
+import { number, printTable } from '../../test/support/report.ts';
+import { startNginx } from '../support/nginx.ts';
 
 const { values } = parseArgs({
   options: {

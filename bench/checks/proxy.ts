@@ -11,15 +11,15 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import type { Child } from '../../src/cli/lib/processes/children.js';
-import { QuorateClient, Worker } from '../../src/index.js';
-import { withSystemCa } from '../../src/protocol/token.js';
-import { silentLogger } from '../../src/shared/logger.js';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { end, freePorts, Remote, temporary, waitFor } from '../../test/support/processes.js';
-import { number, printTable, progress } from '../../test/support/report.js';
-import { longPasses } from '../support/long-passes.js';
-import { startNginx } from '../support/nginx.js';
+import type { Child } from '../../src/cli/lib/processes/children.ts';
+import { QuorateClient, Worker } from '../../src/index.ts';
+import { withSystemCa } from '../../src/protocol/token.ts';
+import { silentLogger } from '../../src/shared/logger.ts';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { end, freePorts, Remote, temporary, waitFor } from '../../test/support/processes.ts';
+import { number, printTable, progress } from '../../test/support/report.ts';
+import { longPasses } from '../support/long-passes.ts';
+import { startNginx } from '../support/nginx.ts';
 
 const { values } = parseArgs({
   options: {

@@ -4,11 +4,11 @@
  * `node dist/bench/checks/slow-disks.js [--seconds 15]`
  */
 import { parseArgs } from 'node:util';
-import { QuorateClient } from '../../src/client/index.js';
-import type { LeaderResponse } from '../../src/protocol/schemas/cluster.js';
-import { end, start, waitFor } from '../../test/support/processes.js';
-import { printTable, progress, series, spread } from '../../test/support/report.js';
-import { getJson, QuorateProcesses } from '../support/quorate.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import type { LeaderResponse } from '../../src/protocol/schemas/cluster.ts';
+import { end, start, waitFor } from '../../test/support/processes.ts';
+import { printTable, progress, series, spread } from '../../test/support/report.ts';
+import { getJson, QuorateProcesses } from '../support/quorate.ts';
 
 const { values } = parseArgs({ options: { seconds: { type: 'string', default: '15' } } });
 const CASES = [

@@ -10,8 +10,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { printTable } from '../../test/support/report.js';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { printTable } from '../../test/support/report.ts';
 
 const { values } = parseArgs({
   options: {
@@ -42,7 +42,7 @@ async function measure(build: string, mbits: string) {
   const mainOf = () => join(build, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, mainOf });
 
-  const sdk: typeof import('../../src/client/index.js') = await import(
+  const sdk: typeof import('../../src/client/index.ts') = await import(
     resolve(build, 'dist/src/client/index.js')
   );
   const client = new sdk.QuorateClient({

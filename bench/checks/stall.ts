@@ -9,10 +9,10 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { printTable } from '../../test/support/report.js';
-import { limitCpu } from '../support/cpu-limit.js';
-import { requireAtLeast } from '../support/verdict.js';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { printTable } from '../../test/support/report.ts';
+import { limitCpu } from '../support/cpu-limit.ts';
+import { requireAtLeast } from '../support/verdict.ts';
 
 const PERIOD_MS = 5000;
 const PAUSE_MS = 5000;
@@ -31,7 +31,7 @@ async function measure(managerBuild: string, clientBuild: string): Promise<strin
   const directory = mkdtempSync(join(tmpdir(), 'quorate-stall-'));
   const mainOf = () => join(managerBuild, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 1, workers: [], directory, mainOf });
-  const sdk: typeof import('../../src/client/index.js') = await import(
+  const sdk: typeof import('../../src/client/index.ts') = await import(
     resolve(clientBuild, 'dist/src/client/index.js')
   );
   const clients = Array.from(

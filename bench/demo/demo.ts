@@ -2,23 +2,23 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { ProgressBar } from '../../src/cli/lib/text/progress-bar.js';
-import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { packageRoot } from '../../src/shared/package.js';
-import { colorize, formatCount, formatDuration } from '../../src/terminal/output.js';
+import { ProgressBar } from '../../src/cli/lib/text/progress-bar.ts';
+import { QuorateClient } from '../../src/client/index.ts';
+import { sleep, systemClock } from '../../src/shared/clock.ts';
+import { packageRoot } from '../../src/shared/package.ts';
+import { colorize, formatCount, formatDuration } from '../../src/terminal/output.ts';
 import {
   everyView,
   getRecord,
   readJournals,
   sameRevision,
-} from '../../test/support/demo/evidence.js';
+} from '../../test/support/demo/evidence.ts';
 import {
   type Acknowledgement,
   judge,
   longestGap,
   type TaskRecord,
-} from '../../test/support/demo/verdict.js';
+} from '../../test/support/demo/verdict.ts';
 import {
   digestAll,
   filesBelow,
@@ -27,9 +27,9 @@ import {
   type Piece,
   planPieces,
   seeded,
-} from '../../test/support/demo/work.js';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { report } from './report.js';
+} from '../../test/support/demo/work.ts';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { report } from './report.ts';
 
 /**
  * Three managers and four workers as real processes do real work while the leader and a worker are

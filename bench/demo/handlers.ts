@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { appendFileSync, createReadStream } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { defineHandlers } from '../../src/worker/index.js';
+import { defineHandlers } from '../../src/worker/index.ts';
 
 /** The demo's handlers. `quorate worker --handlers` loads this file. */
 

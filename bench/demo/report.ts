@@ -1,7 +1,7 @@
-import { formatTable } from '../../src/cli/lib/text/table.js';
-import { colorize, formatCount, formatDuration } from '../../src/terminal/output.js';
-import type { Verdict } from '../../test/support/demo/verdict.js';
-import { HASH_COMMAND } from '../../test/support/demo/work.js';
+import { formatTable } from '../../src/cli/lib/text/table.ts';
+import { colorize, formatCount, formatDuration } from '../../src/terminal/output.ts';
+import type { Verdict } from '../../test/support/demo/verdict.ts';
+import { HASH_COMMAND } from '../../test/support/demo/work.ts';
 
 export interface ReportInput {
   readonly verdict: Verdict;

@@ -6,18 +6,18 @@
  *   node dist/bench/scheduler/count-stalls.js FOLDER    plays the traces of bench/scheduler/traces.ts
  */
 
-import { Heap } from '../../src/cluster/state/util/heap.js';
-import { Leadership } from '../../src/manager/leadership/leadership.js';
-import { StallWatch } from '../../src/manager/leadership/queues/stall-watch.js';
+import { Heap } from '../../src/cluster/state/util/heap.ts';
+import { Leadership } from '../../src/manager/leadership/leadership.ts';
+import { StallWatch } from '../../src/manager/leadership/queues/stall-watch.ts';
 import {
   listUnderLoad,
   loadScenarios,
   playScenario,
-} from '../../test/integration/scenarios/scenario.js';
-import { packageRoot } from '../../test/support/package-root.js';
-import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.js';
-import type { Arrival } from '../../test/support/scheduler/replay.js';
-import { readTraces } from './traces.js';
+} from '../../test/integration/scenarios/scenario.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.ts';
+import type { Arrival } from '../../test/support/scheduler/replay.ts';
+import { readTraces } from './traces.ts';
 
 const LOOK_EVERY_MS = 600_000;
 const DAY_MS = 86_400_000;

@@ -1,7 +1,7 @@
 /** The reference for tasks with timeouts: EASY backfill (Lifka, 1995) on nodes of 8 GPUs. */
 
-import { type Arrival, gpusOf, type Waits } from '../../test/support/scheduler/replay.js';
-import { seededRandom } from '../../test/support/seeded-random.js';
+import { type Arrival, gpusOf, type Waits } from '../../test/support/scheduler/replay.ts';
+import { seededRandom } from '../../test/support/seeded-random.ts';
 
 const HOUR_MS = 3_600_000;
 

@@ -10,22 +10,22 @@
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../../test/support/package-root.js';
-import { number, printTable, progress, series } from '../../test/support/report.js';
-import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.js';
-import { createBacklog, measureMs, runUnrelated } from '../../test/support/scheduler/cost.js';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { number, printTable, progress, series } from '../../test/support/report.ts';
+import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.ts';
+import { createBacklog, measureMs, runUnrelated } from '../../test/support/scheduler/cost.ts';
 import {
   type Arrival,
   type FillResult,
   fill,
   mean,
   replayArrivals,
-} from '../../test/support/scheduler/replay.js';
-import { seededRandom } from '../../test/support/seeded-random.js';
-import { replayEasy, withTimeouts } from './easy.js';
-import { measureSubmits } from './processes.js';
-import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.js';
-import { replayUrgent } from './urgent.js';
+} from '../../test/support/scheduler/replay.ts';
+import { seededRandom } from '../../test/support/seeded-random.ts';
+import { replayEasy, withTimeouts } from './easy.ts';
+import { measureSubmits } from './processes.ts';
+import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.ts';
+import { replayUrgent } from './urgent.ts';
 
 const { values } = parseArgs({
   options: {

@@ -1,17 +1,17 @@
 /** The latency of an unrelated submit at a real manager, without and with a parked backlog. */
 import { join } from 'node:path';
-import { waitFor } from '../../test/support/processes.js';
-import { series } from '../../test/support/report.js';
+import { waitFor } from '../../test/support/processes.ts';
+import { series } from '../../test/support/report.ts';
 
 const NODES = 300;
 const PENDING = 10_000;
 
 /** Returns the two medians in milliseconds. Manager, client and workers are those of `root`. */
 export async function measureSubmits(root: string): Promise<[empty: number, full: number]> {
-  const { QuorateProcesses }: typeof import('../support/quorate.js') = await import(
+  const { QuorateProcesses }: typeof import('../support/quorate.ts') = await import(
     join(root, 'dist/bench/support/quorate.js')
   );
-  const { QuorateClient, Worker }: typeof import('../../src/index.js') = await import(
+  const { QuorateClient, Worker }: typeof import('../../src/index.ts') = await import(
     join(root, 'dist/src/index.js')
   );
 

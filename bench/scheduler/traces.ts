@@ -1,8 +1,8 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { gpuNode, type Request } from '../../test/support/scheduler/cluster.js';
-import type { Arrival } from '../../test/support/scheduler/replay.js';
-import { seededRandom } from '../../test/support/seeded-random.js';
+import { gpuNode, type Request } from '../../test/support/scheduler/cluster.ts';
+import type { Arrival } from '../../test/support/scheduler/replay.ts';
+import { seededRandom } from '../../test/support/seeded-random.ts';
 
 const NODES = 'openb_node_list_gpu_node.csv';
 const PODS = 'openb_pod_list_default.csv';

@@ -1,7 +1,7 @@
 /** Replays a trace in which some tasks are urgent, and all others are preemptible. */
-import { Heap } from '../../src/cluster/state/util/heap.js';
-import type { ReplayCluster } from '../../test/support/scheduler/cluster.js';
-import { type Arrival, gpusOf, mean } from '../../test/support/scheduler/replay.js';
+import { Heap } from '../../src/cluster/state/util/heap.ts';
+import type { ReplayCluster } from '../../test/support/scheduler/cluster.ts';
+import { type Arrival, gpusOf, mean } from '../../test/support/scheduler/replay.ts';
 
 /** A victim takes its whole default `stopTimeout`, has no checkpoint, and starts from the beginning. */
 const STOP_MS = 5000;

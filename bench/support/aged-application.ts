@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { startAgent } from '../../src/agent/index.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { getAnonymousMiB } from '../../test/support/memory.js';
+import type { startAgent } from '../../src/agent/index.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { getAnonymousMiB } from '../../test/support/memory.ts';
 
 const CALLERS = 256;
 const FAILS_EVERY = 100;

@@ -2,9 +2,9 @@
  * 64 callers of the typed client's submit(), one process: what a Node application does. Mirrors
  * bench/peers/bullmq.mjs.
  */
-import { QuorateClient } from '../../src/client/index.js';
-import { serve } from '../../test/support/processes.js';
-import { type LoadResult, percentile } from './http-load.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { serve } from '../../test/support/processes.ts';
+import { type LoadResult, percentile } from './http-load.ts';
 
 export interface ClientLoad {
   readonly managers: readonly string[];

@@ -1,8 +1,8 @@
 /** Quorate's side of bench/restate.ts and bench/wakes.ts: workers and callers, in one process. */
-import type * as Quorate from '../../src/index.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { serve } from '../../test/support/processes.js';
-import { type DurableClient, type DurableLoad, HANDLERS, measureLoad } from './durable-loads.js';
+import type * as Quorate from '../../src/index.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { serve } from '../../test/support/processes.ts';
+import { type DurableClient, type DurableLoad, HANDLERS, measureLoad } from './durable-loads.ts';
 
 export interface DurableRequest {
   readonly managers: readonly string[];

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
-import { series } from '../../test/support/report.js';
+import { series } from '../../test/support/report.ts';
 
 /** Each caller starts `runs` runs of the handler, one after another. */
 export interface DurableLoad {

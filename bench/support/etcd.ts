@@ -13,7 +13,7 @@ import {
   start,
   temporary,
   waitFor,
-} from '../../test/support/processes.js';
+} from '../../test/support/processes.ts';
 
 export const installed = (program: string): boolean =>
   (process.env['PATH'] ?? '').split(delimiter).some((folder) => existsSync(join(folder, program)));

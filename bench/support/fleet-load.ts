@@ -3,18 +3,18 @@
  * They run no-ops, and tasks that hold their slot.
  */
 
-import type { Dial } from '../../src/protocol/worker-messages.js';
-import { systemClock } from '../../src/shared/clock.js';
-import { silentLogger } from '../../src/shared/logger.js';
-import { systemRandom } from '../../src/shared/random.js';
-import { ConnectionClient } from '../../src/worker/connection/client.js';
-import { WorkerKeys } from '../../src/worker/connection/keys.js';
-import { ManagerConnections } from '../../src/worker/connection/manager-connections.js';
-import type { ConnectionCommand, ConnectionEvent } from '../../src/worker/connection/messages.js';
-import type { ConnectionPort } from '../../src/worker/connection/port.js';
-import { createDialer } from '../../src/worker/connection/websocket.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { serve } from '../../test/support/processes.js';
+import type { Dial } from '../../src/protocol/worker-messages.ts';
+import { systemClock } from '../../src/shared/clock.ts';
+import { silentLogger } from '../../src/shared/logger.ts';
+import { systemRandom } from '../../src/shared/random.ts';
+import { ConnectionClient } from '../../src/worker/connection/client.ts';
+import { WorkerKeys } from '../../src/worker/connection/keys.ts';
+import { ManagerConnections } from '../../src/worker/connection/manager-connections.ts';
+import type { ConnectionCommand, ConnectionEvent } from '../../src/worker/connection/messages.ts';
+import type { ConnectionPort } from '../../src/worker/connection/port.ts';
+import { createDialer } from '../../src/worker/connection/websocket.ts';
+import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import { serve } from '../../test/support/processes.ts';
 
 /** Starts workers for the nodes `NAME-0` and so on. Responds when the last one is registered. */
 export interface FleetCommand {

@@ -2,13 +2,13 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type buildConnector, Client } from 'undici';
-import { createTrust } from '../../src/client/access/trust.js';
-import { DEFAULT_TIMING } from '../../src/manager/shared/config.js';
-import { bearer } from '../../src/protocol/token.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { Remote, temporary } from '../../test/support/processes.js';
-import type { FleetCommand } from './fleet-load.js';
-import { type LongPass, longPasses } from './long-passes.js';
+import { createTrust } from '../../src/client/access/trust.ts';
+import { DEFAULT_TIMING } from '../../src/manager/shared/config.ts';
+import { bearer } from '../../src/protocol/token.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { Remote, temporary } from '../../test/support/processes.ts';
+import type { FleetCommand } from './fleet-load.ts';
+import { type LongPass, longPasses } from './long-passes.ts';
 
 /** Three managers, by their ids from 1 on. */
 export interface FleetCluster {

@@ -5,8 +5,8 @@
  */
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
-import { createTrust } from '../../src/client/access/trust.js';
-import { serve } from '../../test/support/processes.js';
+import { createTrust } from '../../src/client/access/trust.ts';
+import { serve } from '../../test/support/processes.ts';
 
 export interface HttpLoad {
   /** Base URL. */

@@ -2,10 +2,10 @@
  * 50 connected workers with no-op handlers, and the callers that submit to them, in one process.
  * The workers stay connected from window to window.
  */
-import { QuorateClient } from '../../src/client/index.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { serve } from '../../test/support/processes.js';
-import { type Arrivals, type Pickup, Pickups } from './latency.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import { serve } from '../../test/support/processes.ts';
+import { type Arrivals, type Pickup, Pickups } from './latency.ts';
 
 export interface PickupLoad extends Arrivals {
   readonly managers: readonly string[];

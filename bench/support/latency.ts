@@ -2,7 +2,7 @@
  * From the call that submits a task to the start of its handler, in one process and by one clock.
  * Quorate's load (latency-load.ts) and BullMQ's (bench/peers/bullmq.mjs) run this same code.
  */
-import { percentile } from './http-load.js';
+import { percentile } from './http-load.ts';
 
 export interface Arrivals {
   /**

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { TaskFilter } from '../../src/client/index.js';
-import { getAnonymousMiB } from '../../test/support/memory.js';
+import type { TaskFilter } from '../../src/client/index.ts';
+import { getAnonymousMiB } from '../../test/support/memory.ts';
 
 const SLOTS = 2000;
 const FAILS_EVERY = 100;
@@ -20,10 +20,10 @@ const tasks = Number(count);
 const customers = tasks / FEW;
 const figures: Record<string, number> = {};
 
-const { startAgent }: typeof import('../../src/agent/index.js') = await import(
+const { startAgent }: typeof import('../../src/agent/index.ts') = await import(
   join(build, 'dist/lib/agent.js')
 );
-const { QuorateClient, Worker }: typeof import('../../src/index.js') = await import(
+const { QuorateClient, Worker }: typeof import('../../src/index.ts') = await import(
   join(build, 'dist/lib/index.js')
 );
 const logger = { debug() {}, info() {}, warn() {}, error: console.error };

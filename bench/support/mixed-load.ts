@@ -1,8 +1,8 @@
 /** Every kind of work that a cluster has, with names that never repeat, so that a leak shows. */
 import { strictEqual } from 'node:assert/strict';
-import type { QuorateClient, TaskOptions } from '../../src/client/index.js';
-import { defineHandlers } from '../../src/worker/index.js';
-import { createInput } from './payload.js';
+import type { QuorateClient, TaskOptions } from '../../src/client/index.ts';
+import { defineHandlers } from '../../src/worker/index.ts';
+import { createInput } from './payload.ts';
 
 export const handlers = defineHandlers({
   echo: async (input: unknown) => input,

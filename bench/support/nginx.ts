@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../test/support/package-root.js';
-import { type Started, start } from '../../test/support/processes.js';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { type Started, start } from '../../test/support/processes.ts';
 
 /**
  * Starts one process of nginx with the block of docs/operations/setup.md, without TLS, and with

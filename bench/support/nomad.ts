@@ -2,9 +2,9 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { end, freePorts, remove, start, temporary, waitFor } from '../../test/support/processes.js';
-import { installed } from './etcd.js';
-import { getJson } from './quorate.js';
+import { end, freePorts, remove, start, temporary, waitFor } from '../../test/support/processes.ts';
+import { installed } from './etcd.ts';
+import { getJson } from './quorate.ts';
 
 /** They would call the metadata services of clouds. */
 const CLOUD_FINGERPRINTS = 'env_aws,env_gce,env_azure,env_digitalocean';

@@ -3,18 +3,18 @@
  * task a second for a week. The state machine, the writer of the state and the storage are the real
  * ones, and only their clock is made up.
  */
-import type { Entry, SnapshotMeta } from '../../raft/entry.js';
-import { plus, writeSeq } from '../../raft/ids.js';
-import { encodeBatch } from '../../src/cluster/commands/command-batch.js';
-import type { ClusterState } from '../../src/cluster/state/state.js';
-import { StateMachine } from '../../src/manager/replica/state-machine.js';
-import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../../src/manager/shared/config.js';
-import type { Command } from '../../src/model/command.js';
-import { systemClock } from '../../src/shared/clock.js';
-import { systemRandom } from '../../src/shared/random.js';
-import { openLevelStorage } from '../../storage/level-storage.js';
-import { readIdentity } from '../../storage/read-identity.js';
-import type { Storage } from '../../storage/storage.js';
+import type { Entry, SnapshotMeta } from '../../raft/entry.ts';
+import { plus, writeSeq } from '../../raft/ids.ts';
+import { encodeBatch } from '../../src/cluster/commands/command-batch.ts';
+import type { ClusterState } from '../../src/cluster/state/state.ts';
+import { StateMachine } from '../../src/manager/replica/state-machine.ts';
+import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../../src/manager/shared/config.ts';
+import type { Command } from '../../src/model/command.ts';
+import { systemClock } from '../../src/shared/clock.ts';
+import { systemRandom } from '../../src/shared/random.ts';
+import { openLevelStorage } from '../../storage/level-storage.ts';
+import { readIdentity } from '../../storage/read-identity.ts';
+import type { Storage } from '../../storage/storage.ts';
 
 const TICK_MS = 100;
 /** To save time, the writes of the state for this many entries go to the disk together. */

@@ -3,12 +3,12 @@
  * numbers of the orders that arrive together: a single order at a slow pace, and many at a fast one.
  */
 import { randomUUID } from 'node:crypto';
-import type { Command, ReportItem } from '../../src/model/command.js';
-import { nodeId, scheduleId, type TaskId, taskId } from '../../src/model/ids.js';
-import type { HistoryWrite } from '../../src/model/steps/history.js';
-import type { AttemptResult } from '../../src/model/task.js';
-import { BLANK_SPEC, item, register, submit } from '../../test/support/cluster/replicas.js';
-import type { PacedCluster } from './paced-cluster.js';
+import type { Command, ReportItem } from '../../src/model/command.ts';
+import { nodeId, scheduleId, type TaskId, taskId } from '../../src/model/ids.ts';
+import type { HistoryWrite } from '../../src/model/steps/history.ts';
+import type { AttemptResult } from '../../src/model/task.ts';
+import { BLANK_SPEC, item, register, submit } from '../../test/support/cluster/replicas.ts';
+import type { PacedCluster } from './paced-cluster.ts';
 
 export type Load = (cluster: PacedCluster, orders: readonly number[]) => void;
 

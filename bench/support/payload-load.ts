@@ -1,8 +1,8 @@
 /** The workers and callers of bench/payloads.ts, in one process. */
-import { QuorateClient } from '../../src/client/index.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { serve, waitFor } from '../../test/support/processes.js';
-import { type Completed, type PayloadWindow, runWindow, SLOTS, WORKERS } from './payload.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import { serve, waitFor } from '../../test/support/processes.ts';
+import { type Completed, type PayloadWindow, runWindow, SLOTS, WORKERS } from './payload.ts';
 
 export interface PayloadLoad extends PayloadWindow {
   readonly managers: readonly string[];

@@ -1,8 +1,8 @@
 /** The peers' load processes, in bench/peers (their packages are not ours). */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../test/support/package-root.js';
-import { Remote } from '../../test/support/processes.js';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { Remote } from '../../test/support/processes.ts';
 
 const folder = join(packageRoot(), 'bench', 'peers');
 export const peersInstalled = (): boolean =>

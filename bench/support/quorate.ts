@@ -1,11 +1,11 @@
 /** The managers of a benchmark: a `LocalCluster` with the settings of production. */
 import { request } from 'undici';
-import type { Child } from '../../src/cli/lib/processes/children.js';
-import { createHttpTransport } from '../../src/client/transport/http-call.js';
-import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
-import type { Transport } from '../../src/protocol/transport.js';
-import { LocalCluster } from '../../test/support/local-cluster.js';
-import { remove, temporary, waitFor } from '../../test/support/processes.js';
+import type { Child } from '../../src/cli/lib/processes/children.ts';
+import { createHttpTransport } from '../../src/client/transport/http-call.ts';
+import { DEFAULT_LIMITS } from '../../src/manager/shared/config.ts';
+import type { Transport } from '../../src/protocol/transport.ts';
+import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { remove, temporary, waitFor } from '../../test/support/processes.ts';
 
 export async function getJson(url: string): Promise<unknown> {
   const response = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });

@@ -12,8 +12,8 @@ import {
   start,
   temporary,
   waitFor,
-} from '../../test/support/processes.js';
-import { installed } from './etcd.js';
+} from '../../test/support/processes.ts';
+import { installed } from './etcd.ts';
 
 export interface RabbitMq {
   /** The AMQP port of each node. */

@@ -4,8 +4,8 @@
  */
 import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { end, freePorts, remove, start, temporary, waitFor } from '../../test/support/processes.js';
-import { installed } from './etcd.js';
+import { end, freePorts, remove, start, temporary, waitFor } from '../../test/support/processes.ts';
+import { installed } from './etcd.ts';
 
 export interface Redis {
   readonly port: number;

@@ -4,11 +4,11 @@ import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Agent, startAgent } from '../../src/agent/index.js';
-import type { Handlers } from '../../src/worker/index.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { getAnonymousMiB } from '../../test/support/memory.js';
-import { serve } from '../../test/support/processes.js';
+import type { Agent, startAgent } from '../../src/agent/index.ts';
+import type { Handlers } from '../../src/worker/index.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { getAnonymousMiB } from '../../test/support/memory.ts';
+import { serve } from '../../test/support/processes.ts';
 
 /**
  * An order has four steps of 600 bytes. A document has two steps and a result of 16 KiB each. The

@@ -1,7 +1,7 @@
 /** A Restate cluster of three nodes on loopback. A write counts once two nodes have synced it. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { end, freePorts, remove, start, temporary } from '../../test/support/processes.js';
+import { end, freePorts, remove, start, temporary } from '../../test/support/processes.ts';
 
 interface NodePorts {
   readonly peer: number;

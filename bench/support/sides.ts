@@ -3,9 +3,9 @@
  * Their order alternates each round, and each window starts on an idle machine.
  */
 import { join } from 'node:path';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import type { LocalCluster } from '../../test/support/local-cluster.js';
-import { Remote } from '../../test/support/processes.js';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import type { LocalCluster } from '../../test/support/local-cluster.ts';
+import { Remote } from '../../test/support/processes.ts';
 import {
   number,
   printTable,
@@ -14,13 +14,13 @@ import {
   type Series,
   series,
   spread,
-} from '../../test/support/report.js';
-import { atRest } from '../../test/support/stolen.js';
-import type { ClientLoad } from './client-load.js';
-import type { HttpLoad, LoadResult } from './http-load.js';
-import type { Pickup } from './latency.js';
-import type { PickupLoad } from './latency-load.js';
-import type { Fleet } from './worker-fleet.js';
+} from '../../test/support/report.ts';
+import { atRest } from '../../test/support/stolen.ts';
+import type { ClientLoad } from './client-load.ts';
+import type { HttpLoad, LoadResult } from './http-load.ts';
+import type { Pickup } from './latency.ts';
+import type { PickupLoad } from './latency-load.ts';
+import type { Fleet } from './worker-fleet.ts';
 
 /** One side of the comparison. */
 export interface BenchTarget {

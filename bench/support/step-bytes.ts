@@ -3,9 +3,9 @@ import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { HandlerContext } from '../../src/index.js';
-import type { Load } from '../../test/support/step-loads.js';
-import { script } from './sides.js';
+import type { HandlerContext } from '../../src/index.ts';
+import type { Load } from '../../test/support/step-loads.ts';
+import { script } from './sides.ts';
 
 export interface Written {
   /** What reached the disk. Each sync costs at least one page. */
@@ -25,8 +25,8 @@ export async function measureStepBytes(
   root: string,
   sleepMs: number,
 ): Promise<Record<Load, Written>> {
-  const launcher: typeof import('./quorate.js') = await import(script(root, 'quorate.js'));
-  const sdk: typeof import('../../src/index.js') = await import(join(root, 'dist/src/index.js'));
+  const launcher: typeof import('./quorate.ts') = await import(script(root, 'quorate.js'));
+  const sdk: typeof import('../../src/index.ts') = await import(join(root, 'dist/src/index.js'));
   const cluster = await launcher.QuorateProcesses.start({ managers: 1 });
 
   const results = {} as Record<Load, Written>;

@@ -1,7 +1,7 @@
 /** A worker and its callers, in one process as in bench/peers/dbos.mjs. */
-import { QuorateClient } from '../../src/client/index.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { serve } from '../../test/support/processes.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import { serve } from '../../test/support/processes.ts';
 
 export interface StepLoad {
   /** Callers, each of which starts a task, waits for its result, and starts the next. */

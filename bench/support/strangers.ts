@@ -1,7 +1,7 @@
 /** Callers without a token, in a process of their own. Replies with the number of their requests. */
 import { request } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { serve } from '../../test/support/processes.js';
+import { serve } from '../../test/support/processes.ts';
 
 const REQUESTS = [
   ['POST', '/nowhere'],

@@ -7,9 +7,9 @@ import { randomUUID } from 'node:crypto';
 import { EventEmitter, once } from 'node:events';
 import { join } from 'node:path';
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
-import type * as Quorate from '../../src/index.js';
-import { silentLogger } from '../../src/shared/logger.js';
-import { serve, waitFor } from '../../test/support/processes.js';
+import type * as Quorate from '../../src/index.ts';
+import { silentLogger } from '../../src/shared/logger.ts';
+import { serve, waitFor } from '../../test/support/processes.ts';
 
 /** With `polling`, each page polls its task's progress and checkpoints instead of a stream. */
 export type Method = 'streams' | 'polling';

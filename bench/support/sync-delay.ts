@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { chmodSync } from 'node:fs';
 import { join } from 'node:path';
-import { remove, temporary } from '../../test/support/processes.js';
+import { remove, temporary } from '../../test/support/processes.ts';
 
 /** Adds `ms` to each sync of the processes that this one starts from now on. */
 export function delaySyncs(ms: number): void {

@@ -2,16 +2,16 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { startAgent } from '../../src/agent/index.js';
-import { cpuMs } from '../../test/support/cpu-time.js';
-import { getAnonymousMiB } from '../../test/support/memory.js';
+import type { startAgent } from '../../src/agent/index.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
+import { getAnonymousMiB } from '../../test/support/memory.ts';
 import {
   CALLERS,
   createReminder,
   DAY_MS,
   scatter,
   submitOrders,
-} from '../../test/support/reminders.js';
+} from '../../test/support/reminders.ts';
 
 /** A manager shrinks its heap after five to ten seconds at rest. */
 const REST_MS = 14_000;

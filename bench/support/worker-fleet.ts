@@ -6,10 +6,10 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
-import type * as ClientModule from '../../src/client/index.js';
-import type * as WorkerModule from '../../src/worker/index.js';
-import { packageRoot } from '../../test/support/package-root.js';
-import { serve, waitFor } from '../../test/support/processes.js';
+import type * as ClientModule from '../../src/client/index.ts';
+import type * as WorkerModule from '../../src/worker/index.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { serve, waitFor } from '../../test/support/processes.ts';
 
 const load = (path: string) =>
   import(pathToFileURL(join(process.argv[2] ?? packageRoot(), 'dist/src', path)).href);

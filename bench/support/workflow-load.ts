@@ -1,7 +1,7 @@
 /** Workers with no-op handlers and a client, in one process as in bench/peers/bullmq.mjs. */
-import { QuorateClient } from '../../src/client/index.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { serve } from '../../test/support/processes.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import { serve } from '../../test/support/processes.ts';
 
 export interface WorkflowLoad {
   /** fanIn: one task that reads the results of `tasks` others. chain: one after another. */

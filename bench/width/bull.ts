@@ -4,11 +4,11 @@ import type { EventEmitter } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { must } from '../../src/model/util/invariant.js';
-import { packageRoot } from '../../test/support/package-root.js';
-import { freePorts, remove, temporary } from '../../test/support/processes.js';
-import { type Redis, startRedis } from '../support/redis.js';
-import { type Order, order, times, until } from './rows.js';
+import { must } from '../../src/model/util/invariant.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
+import { freePorts, remove, temporary } from '../../test/support/processes.ts';
+import { type Redis, startRedis } from '../support/redis.ts';
+import { type Order, order, times, until } from './rows.ts';
 
 // The peers' packages are not installed when this file is compiled, so it declares what it uses.
 interface Closable extends EventEmitter {

@@ -1,9 +1,9 @@
 /** Measures the rows of one group, with the builds and the yardsticks taking turns. */
-import { treeCpuMs } from '../../test/support/cpu-time.js';
-import { progress } from '../../test/support/report.js';
-import { Bull } from './bull.js';
-import { type Group, type Measure, OwnTime, type Row, type Time, type Yardstick } from './rows.js';
-import { Site } from './site.js';
+import { treeCpuMs } from '../../test/support/cpu-time.ts';
+import { progress } from '../../test/support/report.ts';
+import { Bull } from './bull.ts';
+import { type Group, type Measure, OwnTime, type Row, type Time, type Yardstick } from './rows.ts';
+import { Site } from './site.ts';
 
 export interface Sample {
   readonly ms: number;

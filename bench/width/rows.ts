@@ -1,9 +1,9 @@
 /** What a row of bench/width.ts is, and the data and loops that many rows use. */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { waitFor } from '../../test/support/processes.js';
-import type { Bull } from './bull.js';
-import type { Site } from './site.js';
+import { waitFor } from '../../test/support/processes.ts';
+import type { Bull } from './bull.ts';
+import type { Site } from './site.ts';
 
 /** Times `call`, and divides the time by `repeats`. */
 export type Time = (call: () => Promise<unknown>, repeats?: number) => Promise<void>;

@@ -6,7 +6,7 @@ import { chmodSync, closeSync, openSync, readFileSync, writeFileSync } from 'nod
 import { Agent, type IncomingMessage, request } from 'node:http';
 import { dirname, join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import type * as Quorate from '../../src/index.js';
+import type * as Quorate from '../../src/index.ts';
 import {
   end,
   freePorts,
@@ -14,8 +14,8 @@ import {
   type Started,
   start,
   temporary,
-} from '../../test/support/processes.js';
-import { OwnTime, order, repeat, times, until, type Yardstick, yardstick } from './rows.js';
+} from '../../test/support/processes.ts';
+import { OwnTime, order, repeat, times, until, type Yardstick, yardstick } from './rows.ts';
 
 /** The interpreter itself, because a wrapper such as pyenv's takes longer than Python does. */
 export const PYTHON = execFileSync('python3', ['-c', 'import sys; print(sys.executable, end="")'], {

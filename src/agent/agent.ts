@@ -6,13 +6,13 @@
 
 import { resolve as resolvePath } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
-import { QuorateClient } from '../client/quorate-client.js';
-import { QuorateError } from '../protocol/errors.js';
-import type { NodeView } from '../protocol/schemas/nodes.js';
-import { pause, systemClock, waitAtMost } from '../shared/clock.js';
-import { prepareThreadHeap } from '../shared/heap-size.js';
-import type { Logger } from '../shared/logger.js';
-import type { WorkerCloseOptions } from '../worker/options.js';
+import { QuorateClient } from '../client/quorate-client.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import type { NodeView } from '../protocol/schemas/nodes.ts';
+import { pause, systemClock, waitAtMost } from '../shared/clock.ts';
+import { prepareThreadHeap } from '../shared/heap-size.ts';
+import type { Logger } from '../shared/logger.ts';
+import type { WorkerCloseOptions } from '../worker/options.ts';
 import type {
   EmbeddedPorts,
   ManagerInfo,
@@ -20,10 +20,10 @@ import type {
   ManagerSetup,
   ThreadSetup,
   VolumesTurn,
-} from './messages.js';
-import { startManagerThread } from './start-thread.js';
-import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.js';
-import type { AgentWorker, WorkerSetup } from './worker.js';
+} from './messages.ts';
+import { startManagerThread } from './start-thread.ts';
+import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.ts';
+import type { AgentWorker, WorkerSetup } from './worker.ts';
 
 /** A manager that takes longer to stop is ended as if by a crash, which loses nothing. */
 export const MANAGER_STOP_MS = 15_000;

@@ -1,7 +1,7 @@
-import type { RunningManager } from '../manager/manager.js';
-import { bearer } from '../protocol/token.js';
-import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
-import type { OpenDialer } from '../worker/connection/host.js';
+import type { RunningManager } from '../manager/manager.ts';
+import { bearer } from '../protocol/token.ts';
+import type { Socket, SocketEvents } from '../protocol/worker-messages.ts';
+import type { OpenDialer } from '../worker/connection/host.ts';
 
 /**
  * Connects an agent's worker to the manager: over a WebSocket while another agent runs the manager,
@@ -12,7 +12,7 @@ export class AgentDialer {
   #manager: Promise<RunningManager> | null = null;
 
   async loadWebSockets(): Promise<void> {
-    this.#openRemote = (await import('../worker/connection/websocket.js')).openDialer;
+    this.#openRemote = (await import('../worker/connection/websocket.ts')).openDialer;
   }
 
   /** From now on, connections wait for the manager that the returned function receives. */

@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs';
-import { StorageError } from '../../storage/storage.js';
-import { atNextPeriod, systemClock } from '../shared/clock.js';
-import { getAgentFolder } from './files.js';
+import { StorageError } from '../../storage/storage.ts';
+import { atNextPeriod, systemClock } from '../shared/clock.ts';
+import { getAgentFolder } from './files.ts';
 
 const CHECK_MS = 1000;
 

@@ -5,28 +5,28 @@
  */
 import { existsSync } from 'node:fs';
 import { MessageChannel } from 'node:worker_threads';
-import { createTrust } from '../client/access/trust.js';
-import { createHttpTransport } from '../client/transport/http-call.js';
-import { LocalTransport } from '../client/transport/local.js';
-import { ConfigError } from '../manager/shared/config.js';
-import type { UnaryTransport } from '../protocol/transport.js';
-import { systemClock } from '../shared/clock.js';
-import { type Logger, toLogger } from '../shared/logger.js';
-import { getProcessWide } from '../shared/process-wide.js';
-import { createConnectionChannel } from '../worker/connection/thread.js';
+import { createTrust } from '../client/access/trust.ts';
+import { createHttpTransport } from '../client/transport/http-call.ts';
+import { LocalTransport } from '../client/transport/local.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import type { UnaryTransport } from '../protocol/transport.ts';
+import { systemClock } from '../shared/clock.ts';
+import { type Logger, toLogger } from '../shared/logger.ts';
+import { getProcessWide } from '../shared/process-wide.ts';
+import { createConnectionChannel } from '../worker/connection/thread.ts';
 import {
   parseCloseOptions,
   type RemoveHandlers,
   type WorkerCloseOptions,
   type WorkerControls,
-} from '../worker/options.js';
-import type { Worker } from '../worker/worker.js';
-import { RunningAgent } from './agent.js';
-import { getNodeFolder, toRealPath } from './files.js';
-import { differentAgent, type VolumesTurn } from './messages.js';
-import type { AgentOptions } from './options.js';
-import { findVolumesDir } from './volumes-dir.js';
-import type { InProcessWorker, WorkerSetup } from './worker.js';
+} from '../worker/options.ts';
+import type { Worker } from '../worker/worker.ts';
+import { RunningAgent } from './agent.ts';
+import { getNodeFolder, toRealPath } from './files.ts';
+import { differentAgent, type VolumesTurn } from './messages.ts';
+import type { AgentOptions } from './options.ts';
+import { findVolumesDir } from './volumes-dir.ts';
+import type { InProcessWorker, WorkerSetup } from './worker.ts';
 
 /** One call's share of an agent. */
 export interface Share {
@@ -104,7 +104,7 @@ export class EmbeddedAgent {
       onVolumesTurn: (turn) => void this.#takeTurn(turn),
       // The worker's code is loaded while the manager's thread loads its own.
       loadWorker: async () => {
-        this.#workerClass = (await import('./worker.js')).InProcessWorker;
+        this.#workerClass = (await import('./worker.ts')).InProcessWorker;
       },
       createWorker: (setup) => this.#createWorker(setup),
       onToken: (token) => {

@@ -3,9 +3,9 @@
  */
 import { existsSync, readFileSync, readlinkSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { replaceFileSync } from '../../storage/files.js';
-import { readLinkText, writeLinkText } from '../../system/entries.js';
-import { getSocketPath, toSocketAddress } from '../client/transport/unix-socket.js';
+import { replaceFileSync } from '../../storage/files.ts';
+import { readLinkText, writeLinkText } from '../../system/entries.ts';
+import { getSocketPath, toSocketAddress } from '../client/transport/unix-socket.ts';
 
 /**
  * The folder that only the agent's user can enter. It has the lock, the worker's identity and logs,

@@ -1,12 +1,12 @@
 /** `quorate-cluster/agent`: a whole installation inside an application (docs/operations/agent.md). */
-import { QuorateClient } from '../client/quorate-client.js';
-import type { Handlers } from '../protocol/handlers.js';
-import type { WorkerCloseOptions } from '../worker/options.js';
-import type { Worker } from '../worker/worker.js';
-import { shareAgent } from './embedded.js';
-import { type AgentOptions, checkAgentOptions } from './options.js';
+import { QuorateClient } from '../client/quorate-client.ts';
+import type { Handlers } from '../protocol/handlers.ts';
+import type { WorkerCloseOptions } from '../worker/options.ts';
+import type { Worker } from '../worker/worker.ts';
+import { shareAgent } from './embedded.ts';
+import { type AgentOptions, checkAgentOptions } from './options.ts';
 
-export type { AgentOptions } from './options.js';
+export type { AgentOptions } from './options.ts';
 
 /** A running agent. It keeps the process alive until `close`. */
 export interface Agent<HandlerMap extends Handlers = Handlers> {

@@ -13,16 +13,16 @@
  * steps are repeated in rounds.
  */
 import { existsSync } from 'node:fs';
-import { LocalTransport } from '../client/transport/local.js';
-import type { NodeEntry } from '../cluster/state/entries.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { RunningManager } from '../manager/manager.js';
-import { generationOf, isSameVolume, type Volume } from '../model/volume.js';
-import { VolumeTurns } from '../scheduler/nodes/volume-rotation.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import { readNodeId } from '../worker/identity.js';
-import { getNodeFolder, readAccess } from './files.js';
-import type { VolumePlan } from './messages.js';
+import { LocalTransport } from '../client/transport/local.ts';
+import type { NodeEntry } from '../cluster/state/entries.ts';
+import type { ClusterState } from '../cluster/state/state.ts';
+import type { RunningManager } from '../manager/manager.ts';
+import { generationOf, isSameVolume, type Volume } from '../model/volume.ts';
+import { VolumeTurns } from '../scheduler/nodes/volume-rotation.ts';
+import { sleep, systemClock } from '../shared/clock.ts';
+import { readNodeId } from '../worker/identity.ts';
+import { getNodeFolder, readAccess } from './files.ts';
+import type { VolumePlan } from './messages.ts';
 
 const ROUND_MS = 500;
 const MOVE_TIMEOUT_MS = 5000;

@@ -7,9 +7,9 @@
 import { existsSync, lstatSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { readLinkText, writeLinkText } from '../../system/entries.js';
-import { packageName, packageRoot } from '../shared/package.js';
-import { getAgentFolder, toRealPath } from './files.js';
+import { readLinkText, writeLinkText } from '../../system/entries.ts';
+import { packageName, packageRoot } from '../shared/package.ts';
+import { getAgentFolder, toRealPath } from './files.ts';
 
 export const LATE_PACKAGES: readonly string[] = ['fastify', 'prom-client'];
 

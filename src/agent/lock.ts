@@ -7,17 +7,17 @@
 import { statSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
-import { createDirectory, openFailed } from '../../storage/directory.js';
-import { readIdentity } from '../../storage/read-identity.js';
-import { StorageError } from '../../storage/storage.js';
-import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
-import { createOwnDirectory } from '../../system/root-directory.js';
-import { releaseReserveForStartup } from '../manager/shared/reserve-file.js';
-import { LineSplitter } from '../protocol/ndjson.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import { ignoreInGit } from '../shared/git-ignore.js';
-import { getAgentFolder, getNodeFolder, toRealPath } from './files.js';
-import type { ManagerInfo, ManagerSetup, VolumePlan } from './messages.js';
+import { createDirectory, openFailed } from '../../storage/directory.ts';
+import { readIdentity } from '../../storage/read-identity.ts';
+import { StorageError } from '../../storage/storage.ts';
+import { connectToHolder, lockFolder } from '../../system/folder-lock.ts';
+import { createOwnDirectory } from '../../system/root-directory.ts';
+import { releaseReserveForStartup } from '../manager/shared/reserve-file.ts';
+import { LineSplitter } from '../protocol/ndjson.ts';
+import { sleep, systemClock } from '../shared/clock.ts';
+import { ignoreInGit } from '../shared/git-ignore.ts';
+import { getAgentFolder, getNodeFolder, toRealPath } from './files.ts';
+import type { ManagerInfo, ManagerSetup, VolumePlan } from './messages.ts';
 
 /** A file watcher may start the next process while the previous one is still ending. */
 const LOCK_WAIT_MS = 2000;

@@ -4,11 +4,11 @@
  * the worker.
  */
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import { openCodeCache } from '../shared/chunk-loader.js';
-import { systemClock } from '../shared/clock.js';
-import { createFinder } from './installed.js';
-import type { ThreadSetup } from './messages.js';
-import { keepChunks } from './preload-bundle.js';
+import { openCodeCache } from '../shared/chunk-loader.ts';
+import { systemClock } from '../shared/clock.ts';
+import { createFinder } from './installed.ts';
+import type { ThreadSetup } from './messages.ts';
+import { keepChunks } from './preload-bundle.ts';
 
 /** By then the first tasks have usually run, so the cache will contain their code too. */
 const SAVE_CACHE_AFTER_MS = 3000;
@@ -24,8 +24,8 @@ if (isBundled) {
 
 /** The imports come after `keepChunks`, so that they go through the cache. */
 async function run(): Promise<void> {
-  if (setup.embedded === null) (await import('../manager/heap-growth.js')).limitHeapGrowth();
-  const { AgentThread } = await import('./thread.js');
+  if (setup.embedded === null) (await import('../manager/heap-growth.ts')).limitHeapGrowth();
+  const { AgentThread } = await import('./thread.ts');
   // In a thread, `exit` ends only the thread. That frees its locks.
   await new AgentThread(setup, parentPort as MessagePort).run().finally(() => process.exit());
 }

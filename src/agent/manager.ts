@@ -1,14 +1,14 @@
 /** The manager of the agent that holds the directory's lock. */
-import { readJoinToken } from '../manager/bootstrap/enter-cluster.js';
-import type { RunningManager } from '../manager/manager.js';
-import { openManager } from '../manager/open.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import { markServing, writeAccess } from './files.js';
-import { inheritVolumes, type Joiners } from './inherit-volumes.js';
-import type { ManagerInfo, ManagerSetup } from './messages.js';
-import { prepareEmptyDirectory } from './prepare.js';
-import { watchOwnToken } from './token.js';
+import { readJoinToken } from '../manager/bootstrap/enter-cluster.ts';
+import type { RunningManager } from '../manager/manager.ts';
+import { openManager } from '../manager/open.ts';
+import { sleep, systemClock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import { markServing, writeAccess } from './files.ts';
+import { inheritVolumes, type Joiners } from './inherit-volumes.ts';
+import type { ManagerInfo, ManagerSetup } from './messages.ts';
+import { prepareEmptyDirectory } from './prepare.ts';
+import { watchOwnToken } from './token.ts';
 
 const RETRY_MS = 250;
 

@@ -1,11 +1,11 @@
 /** What an agent and the thread of its manager send to each other. */
 import type { MessagePort } from 'node:worker_threads';
-import { StorageError } from '../../storage/storage.js';
-import type { ManagerOptions } from '../manager/options.js';
-import type { LogLevel } from '../shared/logger.js';
-import type { ThreadData } from '../worker/connection/thread.js';
-import type { VolumeShare } from '../worker/volumes/volume-locks.js';
-import type { AgentAccess } from './files.js';
+import { StorageError } from '../../storage/storage.ts';
+import type { ManagerOptions } from '../manager/options.ts';
+import type { LogLevel } from '../shared/logger.ts';
+import type { ThreadData } from '../worker/connection/thread.ts';
+import type { VolumeShare } from '../worker/volumes/volume-locks.ts';
+import type { AgentAccess } from './files.ts';
 
 export interface ManagerSetup {
   readonly flags: ManagerOptions;

@@ -1,9 +1,9 @@
-import { checkName, checkOptions, type OptionNames } from '../client/check-options.js';
-import type { ClientMiddleware } from '../client/quorate-client.js';
-import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.js';
-import type { Handlers } from '../protocol/handlers.js';
-import type { ExternalLogger, Logger } from '../shared/logger.js';
-import type { WorkerOptions } from '../worker/options.js';
+import { checkName, checkOptions, type OptionNames } from '../client/check-options.ts';
+import type { ClientMiddleware } from '../client/quorate-client.ts';
+import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.ts';
+import type { Handlers } from '../protocol/handlers.ts';
+import type { ExternalLogger, Logger } from '../shared/logger.ts';
+import type { WorkerOptions } from '../worker/options.ts';
 
 /** The options of `startAgent`. Only `dataDir` is required. */
 export interface AgentOptions<HandlerMap extends Handlers = Handlers> {

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
-import { type CodeCache, installChunkLoader } from '../shared/chunk-loader.js';
-import { LATE_PACKAGES } from './installed.js';
+import { type CodeCache, installChunkLoader } from '../shared/chunk-loader.ts';
+import { LATE_PACKAGES } from './installed.ts';
 
 /** The build lists here the chunks that the manager's thread can reach. */
 export const THREAD_CHUNKS_FILE = 'manager-thread.json';

@@ -1,16 +1,16 @@
 /**
  * The setup that an agent does automatically, but that `quorate manager` leaves to its operator.
  */
-import { readIdentity } from '../../storage/read-identity.js';
-import { readIntent, writeIntent } from '../manager/bootstrap/enter-cluster.js';
-import { createInitialCa } from '../manager/bootstrap/keyring.js';
-import { requireLocalDisk } from '../manager/bootstrap/local-disk.js';
-import { createInitIntent } from '../manager/bootstrap/prepare.js';
-import { ConfigError } from '../manager/shared/config.js';
-import { parseToken } from '../protocol/token.js';
-import { systemClock } from '../shared/clock.js';
-import { systemRandom } from '../shared/random.js';
-import { requireDurable } from './volatile.js';
+import { readIdentity } from '../../storage/read-identity.ts';
+import { readIntent, writeIntent } from '../manager/bootstrap/enter-cluster.ts';
+import { createInitialCa } from '../manager/bootstrap/keyring.ts';
+import { requireLocalDisk } from '../manager/bootstrap/local-disk.ts';
+import { createInitIntent } from '../manager/bootstrap/prepare.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import { parseToken } from '../protocol/token.ts';
+import { systemClock } from '../shared/clock.ts';
+import { systemRandom } from '../shared/random.ts';
+import { requireDurable } from './volatile.ts';
 
 /**
  * Prepares an empty directory to bootstrap a new cluster. This is skipped if the agent has peers,

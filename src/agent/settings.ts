@@ -1,4 +1,4 @@
-import { type ManagerOptions, parseManagerOptions } from '../manager/options.js';
+import { type ManagerOptions, parseManagerOptions } from '../manager/options.ts';
 
 /**
  * Adds an agent's defaults to the flags of a manager: it requires tokens, and has peers only over
@@ -9,7 +9,7 @@ export async function toAgentFlags(given: ManagerOptions): Promise<ManagerOption
   const flags =
     given.initialCluster === undefined
       ? given
-      : await (await import('../manager/stored-name.js')).withMemberName(given);
+      : await (await import('../manager/stored-name.ts')).withMemberName(given);
   if (flags.insecure === true) return flags;
   const { settings, expected } = parseManagerOptions({ ...flags, tokens: true });
   const tls = settings.tls === true || expected.length > 1;

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { extname, join } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
-import { holdAddon } from '../../storage/addon.js';
-import { ConfigError } from '../manager/shared/config.js';
-import { packageName, packageRoot } from '../shared/package.js';
+import { holdAddon } from '../../storage/addon.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import { packageName, packageRoot } from '../shared/package.ts';
 
 /**
  * False if an application's bundler has moved this code out of its package. The package is

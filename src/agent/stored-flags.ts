@@ -5,11 +5,11 @@
  */
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { renameOverSync } from '../../system/entries.js';
-import { syncDirectorySync, writeAndSyncSync } from '../../system/sync.js';
-import type { ManagerOptions } from '../manager/options.js';
-import { ConfigError } from '../manager/shared/config.js';
-import { getAgentFolder } from './files.js';
+import { renameOverSync } from '../../system/entries.ts';
+import { syncDirectorySync, writeAndSyncSync } from '../../system/sync.ts';
+import type { ManagerOptions } from '../manager/options.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import { getAgentFolder } from './files.ts';
 
 const STORED_NAMES = [
   ...['backupEvery', 'backupTo', 'backupKeep'],

@@ -1,23 +1,23 @@
 import type { Socket } from 'node:net';
 import { resolve } from 'node:path';
 import type { MessagePort } from 'node:worker_threads';
-import { getSocketPath } from '../client/transport/unix-socket.js';
-import type { RunningManager } from '../manager/manager.js';
-import { type ManagerOptions, parseManagerOptions } from '../manager/options.js';
-import { ConfigError } from '../manager/shared/config.js';
-import { systemClock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import { hostConnections } from '../worker/connection/host.js';
-import { AgentDialer } from './dialer.js';
-import { watchDirectory } from './directory-watch.js';
-import { getApiSocket, toRealPath, unmarkServing } from './files.js';
-import { recordInstallation } from './installed.js';
-import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
-import type { AgentMessage, ManagerMessage, ThreadSetup, VolumePlan } from './messages.js';
-import { differentAgent } from './messages.js';
-import { toAgentFlags } from './settings.js';
-import { StoredFlags } from './stored-flags.js';
-import { recordMount } from './volumes-dir.js';
+import { getSocketPath } from '../client/transport/unix-socket.ts';
+import type { RunningManager } from '../manager/manager.ts';
+import { type ManagerOptions, parseManagerOptions } from '../manager/options.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import { systemClock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import { hostConnections } from '../worker/connection/host.ts';
+import { AgentDialer } from './dialer.ts';
+import { watchDirectory } from './directory-watch.ts';
+import { getApiSocket, toRealPath, unmarkServing } from './files.ts';
+import { recordInstallation } from './installed.ts';
+import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.ts';
+import type { AgentMessage, ManagerMessage, ThreadSetup, VolumePlan } from './messages.ts';
+import { differentAgent } from './messages.ts';
+import { toAgentFlags } from './settings.ts';
+import { StoredFlags } from './stored-flags.ts';
+import { recordMount } from './volumes-dir.ts';
 
 /** Together, these cover the 30 s for which the application waits for metrics. */
 const SCRAPE_RETRIES = 29;
@@ -139,7 +139,7 @@ export class AgentThread {
     const storedFlags = this.#storedFlags?.merge(realDirectory);
 
     // A process that has only joined does not load the manager.
-    const { startAgentManager } = await import('./manager.js');
+    const { startAgentManager } = await import('./manager.ts');
     const manager = await startAgentManager({
       flags: { ...completedFlags, ...storedFlags, dataDir: managerDirectory },
       directory: managerDirectory,
@@ -227,14 +227,14 @@ export class AgentThread {
     this.#metrics.useHolder(holder);
 
     // Load the storage now, so that a takeover works even while npm reinstalls the packages.
-    await import('../../storage/level-storage.js');
+    await import('../../storage/level-storage.ts');
     this.#node ??= await this.#takeNode(directory);
     if (info.isAlone) await this.#dialer.loadWebSockets();
     // Load the HTTP server now too, because a manager with a port cannot start without it.
     if (!this.#setup.usesSocket)
       await Promise.all([
-        import('../manager/api/http/server.js'),
-        import('../manager/metrics/create-metrics.js'),
+        import('../manager/api/http/server.ts'),
+        import('../manager/metrics/create-metrics.ts'),
       ]);
 
     this.#post({

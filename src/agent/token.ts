@@ -3,15 +3,15 @@
  * because its manager is a member of the cluster.
  */
 
-import { readConsoleKey } from '../manager/keys/console-key.js';
-import { hasSecret } from '../manager/keys/token.js';
-import type { RunningManager } from '../manager/manager.js';
-import { isPermanent, type QuorateError } from '../protocol/errors.js';
-import { formatToken, parseToken, SECRET_LENGTH } from '../protocol/token.js';
-import { atNextPeriod, systemClock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import { randomString, systemRandom } from '../shared/random.js';
-import { readAccess } from './files.js';
+import { readConsoleKey } from '../manager/keys/console-key.ts';
+import { hasSecret } from '../manager/keys/token.ts';
+import type { RunningManager } from '../manager/manager.ts';
+import { isPermanent, type QuorateError } from '../protocol/errors.ts';
+import { formatToken, parseToken, SECRET_LENGTH } from '../protocol/token.ts';
+import { atNextPeriod, systemClock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import { randomString, systemRandom } from '../shared/random.ts';
+import { readAccess } from './files.ts';
 
 const CHECK_MS = 1000;
 const RETRY_MS = 100;

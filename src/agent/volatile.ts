@@ -5,9 +5,9 @@
  */
 import { existsSync, realpathSync, statfsSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { isLinux } from '../../system/platform.js';
-import { ConfigError } from '../manager/shared/config.js';
-import { findMountedDirectory, isMountPoint } from './mounts.js';
+import { isLinux } from '../../system/platform.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import { findMountedDirectory, isMountPoint } from './mounts.ts';
 
 /** The types of file systems, from statfs(2). */
 const TMPFS = 0x01021994;

@@ -9,14 +9,14 @@
  */
 import * as fs from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
-import { VOLUMES } from '../../storage/directory.js';
-import { syncPath } from '../../system/sync.js';
-import { ConfigError } from '../manager/shared/config.js';
-import type { Logger } from '../shared/logger.js';
-import { tryReadDirectory } from '../shared/try-read.js';
-import { readNodeId } from '../worker/identity.js';
-import { getAgentFolder } from './files.js';
-import { isMountPoint } from './mounts.js';
+import { VOLUMES } from '../../storage/directory.ts';
+import { syncPath } from '../../system/sync.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import type { Logger } from '../shared/logger.ts';
+import { tryReadDirectory } from '../shared/try-read.ts';
+import { readNodeId } from '../worker/identity.ts';
+import { getAgentFolder } from './files.ts';
+import { isMountPoint } from './mounts.ts';
 
 const beside = (dataDir: string): string => `${dataDir}-${VOLUMES}`;
 

@@ -1,13 +1,13 @@
 /** The worker of an agent. */
-import { getSocketPath } from '../client/transport/unix-socket.js';
-import { ConfigError } from '../manager/shared/config.js';
-import type { Logger } from '../shared/logger.js';
-import { systemRandom } from '../shared/random.js';
-import { StoredIdentity } from '../worker/identity.js';
-import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
-import { Worker } from '../worker/worker.js';
-import { getNodeFolder } from './files.js';
-import type { ManagerInfo } from './messages.js';
+import { getSocketPath } from '../client/transport/unix-socket.ts';
+import { ConfigError } from '../manager/shared/config.ts';
+import type { Logger } from '../shared/logger.ts';
+import { systemRandom } from '../shared/random.ts';
+import { StoredIdentity } from '../worker/identity.ts';
+import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.ts';
+import { Worker } from '../worker/worker.ts';
+import { getNodeFolder } from './files.ts';
+import type { ManagerInfo } from './messages.ts';
 
 /** What a worker needs from its agent. It can be sent to another process as JSON. */
 export interface WorkerSetup extends ManagerInfo {

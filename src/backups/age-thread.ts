@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { ReadableStream } from 'node:stream/web';
 import { workerData } from 'node:worker_threads';
 import { Decrypter, Encrypter } from 'age-encryption';
-import type { AgeJob } from './age.js';
+import type { AgeJob } from './age.ts';
 
 async function transform(
   job: AgeJob,

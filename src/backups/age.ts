@@ -5,7 +5,7 @@
  */
 
 import { pipeline } from 'node:stream/promises';
-import { startAgeThread } from './start-age-thread.js';
+import { startAgeThread } from './start-age-thread.ts';
 
 export type AgeJob =
   { readonly recipient: string } | { readonly identity: string } | { readonly fileKey: string };

@@ -10,10 +10,10 @@ import type {
   BackupRef,
   Collapse,
   StoredBackup,
-} from '../model/backups/store.js';
-import { QuorateError } from '../protocol/errors.js';
-import { compareNewestFirst, type ObjectKind, parseKey, toKey } from './layout.js';
-import { type ObjectStore, readText } from './object-store.js';
+} from '../model/backups/store.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { compareNewestFirst, type ObjectKind, parseKey, toKey } from './layout.ts';
+import { type ObjectStore, readText } from './object-store.ts';
 
 const MAX_MANIFEST_BYTES = 64 << 10;
 const PARALLEL_READS = 8;

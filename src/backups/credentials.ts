@@ -1,5 +1,5 @@
-import type { StoreCredentials } from '../model/backups/store.js';
-import { QuorateError } from '../protocol/errors.js';
+import type { StoreCredentials } from '../model/backups/store.ts';
+import { QuorateError } from '../protocol/errors.ts';
 
 /**
  * Reads the store's access key from the usual variables. Throws a QuorateError with the code

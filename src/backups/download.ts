@@ -1,11 +1,11 @@
 /* Reads a backup from the store, checks it against its manifest, and decrypts it. */
 import { createHash } from 'node:crypto';
-import type { BackupName, StoredBackup } from '../model/backups/store.js';
-import { AgeError, decrypt } from './age.js';
-import { backupDamaged } from './errors.js';
-import { findKey, toAgeIdentity } from './keys.js';
-import { toKey } from './layout.js';
-import type { ObjectStore } from './object-store.js';
+import type { BackupName, StoredBackup } from '../model/backups/store.ts';
+import { AgeError, decrypt } from './age.ts';
+import { backupDamaged } from './errors.ts';
+import { findKey, toAgeIdentity } from './keys.ts';
+import { toKey } from './layout.ts';
+import type { ObjectStore } from './object-store.ts';
 
 /** Like `readEncrypted`, but a refusal of the store comes before the caller begins to read. */
 export async function openEncrypted(

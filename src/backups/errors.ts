@@ -1,5 +1,5 @@
-import type { BackupName } from '../model/backups/store.js';
-import { QuorateError } from '../protocol/errors.js';
+import type { BackupName } from '../model/backups/store.ts';
+import { QuorateError } from '../protocol/errors.ts';
 
 export const backupDamaged = ({ id }: BackupName, reason: string): QuorateError =>
   new QuorateError(

@@ -20,9 +20,9 @@ import {
 } from 'node:crypto';
 // Bun's node:crypto lacks this cipher.
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js';
-import type { StoredBackup } from '../model/backups/store.js';
-import { backupDamaged } from './errors.js';
-import { findKey, parsePrivateKey } from './keys.js';
+import type { StoredBackup } from '../model/backups/store.ts';
+import { backupDamaged } from './errors.ts';
+import { findKey, parsePrivateKey } from './keys.ts';
 
 const HEADER = /^(age-encryption\.org\/v1\n.*\n---) ([A-Za-z0-9+/]{43})\n$/s;
 const X25519_STANZA = /^-> X25519 ([A-Za-z0-9+/]{43})\n([A-Za-z0-9+/]{43})$/gm;

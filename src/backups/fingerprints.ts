@@ -5,8 +5,8 @@
  * manifest has only 16 bits of the hash, which miss one change in 65,536.
  */
 import { createHash } from 'node:crypto';
-import type { BackupManifest, CommandFingerprints } from '../model/backups/store.js';
-import type { DumpCommands } from '../model/backups/volumes.js';
+import type { BackupManifest, CommandFingerprints } from '../model/backups/store.ts';
+import type { DumpCommands } from '../model/backups/volumes.ts';
 
 const HEX_DIGITS = 4;
 

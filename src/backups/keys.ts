@@ -4,9 +4,9 @@
  */
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
 import { bech32 } from '@scure/base';
-import type { StoredBackup } from '../model/backups/store.js';
-import { QuorateError } from '../protocol/errors.js';
-import { backupDamaged } from './errors.js';
+import type { StoredBackup } from '../model/backups/store.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { backupDamaged } from './errors.ts';
 
 export const RECOVERY_KEY_PREFIX = 'quorate-recovery-';
 const IDENTITY_PREFIX = 'age-secret-key-';

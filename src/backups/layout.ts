@@ -12,9 +12,9 @@
  * Each source has its own folder, and no key names a machine, because the leader changes. An object
  * with any other key belongs to somebody else, and is never read or deleted.
  */
-import type { BackupName, BackupSource } from '../model/backups/store.js';
-import type { WallTime } from '../model/time.js';
-import { type Random, randomString } from '../shared/random.js';
+import type { BackupName, BackupSource } from '../model/backups/store.ts';
+import type { WallTime } from '../model/time.ts';
+import { type Random, randomString } from '../shared/random.ts';
 
 export type ObjectKind = 'age' | 'json' | 'upload';
 

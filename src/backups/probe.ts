@@ -1,7 +1,7 @@
-import { QuorateError } from '../protocol/errors.js';
-import { type Random, randomString } from '../shared/random.js';
-import { type ObjectStore, readText } from './object-store.js';
-import { toPart } from './upload.js';
+import { QuorateError } from '../protocol/errors.ts';
+import { type Random, randomString } from '../shared/random.ts';
+import { type ObjectStore, readText } from './object-store.ts';
+import { toPart } from './upload.ts';
 
 /**
  * Writes, reads, lists and deletes a small object, as backups will. Rejects with the store's error,

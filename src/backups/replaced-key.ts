@@ -6,9 +6,9 @@
  * The newer key itself is never taken over, because anybody who can write to the store could have
  * chosen it. Such a writer can only cause a question.
  */
-import type { BackupRef } from '../model/backups/store.js';
-import { describeBackups, listBackups } from './catalog.js';
-import type { ObjectStore } from './object-store.js';
+import type { BackupRef } from '../model/backups/store.ts';
+import { describeBackups, listBackups } from './catalog.ts';
+import type { ObjectStore } from './object-store.ts';
 
 /**
  * Returns the id of a backup of this cluster that was made after `createdAt`, and for another key

@@ -3,11 +3,11 @@
  * `{ last: 12, hourly: 48, daily: 30 }` keeps the newest 12 backups, and the newest backup of each
  * of the last 48 hours and 30 days that have a backup.
  */
-import type { BackupManifest, BackupName, Retention } from '../model/backups/store.js';
-import { KEEPS_OLD_MS } from '../model/backups/volumes.js';
-import { type BackupObjects, deleteBackup, listObjects } from './catalog.js';
-import { toFolder, toKey } from './layout.js';
-import type { ObjectStore } from './object-store.js';
+import type { BackupManifest, BackupName, Retention } from '../model/backups/store.ts';
+import { KEEPS_OLD_MS } from '../model/backups/volumes.ts';
+import { type BackupObjects, deleteBackup, listObjects } from './catalog.ts';
+import { toFolder, toKey } from './layout.ts';
+import type { ObjectStore } from './object-store.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

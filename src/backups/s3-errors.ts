@@ -1,6 +1,6 @@
-import { formatStore, parseStoreUrl, type StoreAddress } from '../model/backups/store.js';
-import type { WallTime } from '../model/time.js';
-import { QuorateError } from '../protocol/errors.js';
+import { formatStore, parseStoreUrl, type StoreAddress } from '../model/backups/store.ts';
+import type { WallTime } from '../model/time.ts';
+import { QuorateError } from '../protocol/errors.ts';
 
 export type Action = 'list' | 'read' | 'write' | 'delete' | 'abort';
 

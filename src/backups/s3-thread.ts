@@ -1,12 +1,12 @@
 /** Runs the stores that threaded-store.ts opens, and answers each request with one response. */
 
 import { type MessagePort, parentPort } from 'node:worker_threads';
-import { must } from '../model/util/invariant.js';
-import { QuorateError } from '../protocol/errors.js';
-import { systemClock, type Timer } from '../shared/clock.js';
-import type { ObjectStore } from './object-store.js';
-import { S3Store } from './s3.js';
-import type { StoreCall, StoreRequest, StoreResponse } from './threaded-store.js';
+import { must } from '../model/util/invariant.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { systemClock, type Timer } from '../shared/clock.ts';
+import type { ObjectStore } from './object-store.ts';
+import { S3Store } from './s3.ts';
+import type { StoreCall, StoreRequest, StoreResponse } from './threaded-store.ts';
 
 interface OpenStore {
   readonly store: ObjectStore;

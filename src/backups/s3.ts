@@ -20,17 +20,17 @@ import {
   parseStoreUrl,
   type StoreAddress,
   type StoreCredentials,
-} from '../model/backups/store.js';
-import { QuorateError } from '../protocol/errors.js';
-import { pause, systemClock } from '../shared/clock.js';
+} from '../model/backups/store.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { pause, systemClock } from '../shared/clock.ts';
 import {
   type ObjectStore,
   OUTAGE_PAUSES_MS,
   type Part,
   type StoredObject,
   type StoreOptions,
-} from './object-store.js';
-import { type Action, explainStoreError, isStoreBusy } from './s3-errors.js';
+} from './object-store.ts';
+import { type Action, explainStoreError, isStoreBusy } from './s3-errors.ts';
 
 const CONNECT_TIMEOUT_MS = 10_000;
 /** A request fails when its connection has carried nothing for this long. */

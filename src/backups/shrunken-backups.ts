@@ -7,10 +7,10 @@
  * Each manifest repeats the collapses whose protection has not ended. The newest manifest therefore
  * tells any leader what to keep, and tells a restore what is suspect even if the cluster is gone.
  */
-import type { BackupManifest, BackupName, BackupRef, Collapse } from '../model/backups/store.js';
-import { listBackups, listBackupsIn, readManifest } from './catalog.js';
-import { compareNewestFirst, toFolder } from './layout.js';
-import type { ObjectStore } from './object-store.js';
+import type { BackupManifest, BackupName, BackupRef, Collapse } from '../model/backups/store.ts';
+import { listBackups, listBackupsIn, readManifest } from './catalog.ts';
+import { compareNewestFirst, toFolder } from './layout.ts';
+import type { ObjectStore } from './object-store.ts';
 
 const COLLAPSE_FACTOR = 10;
 /** Smaller backups are not checked, because deleting a few rows can shrink them by nine tenths. */

@@ -2,10 +2,10 @@ import {
   STORE_URL_PATTERN,
   type StoreAddress,
   type StoreCredentials,
-} from '../model/backups/store.js';
-import { fieldError } from '../protocol/errors.js';
-import type { ObjectStore, StoreOptions } from './object-store.js';
-import { ThreadedStore } from './threaded-store.js';
+} from '../model/backups/store.ts';
+import { fieldError } from '../protocol/errors.ts';
+import type { ObjectStore, StoreOptions } from './object-store.ts';
+import { ThreadedStore } from './threaded-store.ts';
 
 const isPlainUrl = (text: string): boolean =>
   /^https?:\/\/[^@?#\s]+$/.test(text) && URL.canParse(text);

@@ -7,10 +7,10 @@
  * been open for a minute. The thread keeps the process alive only while a response is outstanding.
  */
 
-import { formatStore, type StoreAddress, type StoreCredentials } from '../model/backups/store.js';
-import { type ErrorCode, QuorateError } from '../protocol/errors.js';
-import type { ObjectStore, StoredObject, StoreOptions } from './object-store.js';
-import { startS3Thread } from './start-s3-thread.js';
+import { formatStore, type StoreAddress, type StoreCredentials } from '../model/backups/store.ts';
+import { type ErrorCode, QuorateError } from '../protocol/errors.ts';
+import type { ObjectStore, StoredObject, StoreOptions } from './object-store.ts';
+import { startS3Thread } from './start-s3-thread.ts';
 
 /** The methods that need just one request and one response. */
 type PlainMethod = Exclude<keyof ObjectStore, 'name' | 'list' | 'get' | 'close'>;

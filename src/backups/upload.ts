@@ -1,8 +1,8 @@
 /* Writes a backup to the store: first its data, in parts if it is large, and then its manifest. */
 import { createHash } from 'node:crypto';
-import type { BackupManifest, BackupName } from '../model/backups/store.js';
-import { toKey } from './layout.js';
-import type { ObjectStore, Part } from './object-store.js';
+import type { BackupManifest, BackupName } from '../model/backups/store.ts';
+import { toKey } from './layout.ts';
+import type { ObjectStore, Part } from './object-store.ts';
 
 /** S3 allows 10,000 parts, so a backup with parts of this size can have 78 GiB. */
 export const PART_BYTES = 8 << 20;

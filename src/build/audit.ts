@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { readComponents } from './packages.js';
+import { readComponents } from './packages.ts';
 
 const packages = Object.fromEntries(
   readComponents().map(({ name, version }, index) => [`node_modules/p${index}`, { name, version }]),

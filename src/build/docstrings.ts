@@ -6,8 +6,8 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { object } from '../model/options/types.js';
-import { PREVIEW_NOTICE } from '../model/stability.js';
+import { object } from '../model/options/types.ts';
+import { PREVIEW_NOTICE } from '../model/stability.ts';
 
 /** A JSON Schema, as far as it is read here. */
 interface Described {

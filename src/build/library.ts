@@ -23,14 +23,14 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { isBuiltin } from 'node:module';
 import { basename, dirname, relative } from 'node:path';
 import { type BuildOptions, build, type OutputChunk, type Plugin } from 'rolldown';
-import { THREAD_CHUNKS_FILE } from '../agent/preload-bundle.js';
-import { packageName, packageRoot } from '../shared/package.js';
-import { readPythonFiles, THREADS } from '../worker/shared/assets.js';
-import { nameChunk } from './chunk-names.js';
-import { copyDeclarations } from './declarations.js';
-import { addDocstrings } from './docstrings.js';
-import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.js';
-import { createWheel, readPythonProject } from './wheel.js';
+import { THREAD_CHUNKS_FILE } from '../agent/preload-bundle.ts';
+import { packageName, packageRoot } from '../shared/package.ts';
+import { readPythonFiles, THREADS } from '../worker/shared/assets.ts';
+import { nameChunk } from './chunk-names.ts';
+import { copyDeclarations } from './declarations.ts';
+import { addDocstrings } from './docstrings.ts';
+import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.ts';
+import { createWheel, readPythonProject } from './wheel.ts';
 
 process.chdir(packageRoot());
 const read = (path: string): string => readFileSync(path, 'utf8');

@@ -4,7 +4,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageName, packageRoot, packageVersion } from '../shared/package.js';
+import { packageName, packageRoot, packageVersion } from '../shared/package.ts';
 
 export const SBOM_FILE = 'dist/lib/sbom.cdx.json';
 

@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { flattenPackageName } from '../shared/package-name.js';
+import { flattenPackageName } from '../shared/package-name.ts';
 
 /** Texts by their paths. */
 type Files = Readonly<Record<string, string>>;

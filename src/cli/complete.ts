@@ -1,6 +1,6 @@
 /** Answers the scripts of `quorate completion`, from the definitions that `--help` uses. */
 import type { Argument, Command, Option } from 'commander';
-import { program } from './program.js';
+import { program } from './program.ts';
 
 interface Candidate {
   readonly word: string;

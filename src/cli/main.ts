@@ -9,25 +9,25 @@ async function main([first, ...rest]: string[]): Promise<void> {
   const isHelp = first === '--help' || first === '-h' || first === 'help';
 
   if (first === '--version' || first === '-V') {
-    const { packageVersion } = await import('../shared/package.js');
+    const { packageVersion } = await import('../shared/package.ts');
     write(`${packageVersion()}\n`);
   } else if (isHelp && rest.length === 0) {
-    const { overview } = await import('./commands.js');
+    const { overview } = await import('./commands.ts');
     write(overview());
   } else if (first === '__complete') {
-    const { complete } = await import('./complete.js');
+    const { complete } = await import('./complete.ts');
     write(await complete(rest[0] ?? ''));
   } else if (first === '__agent-worker') {
-    const { serveWorker } = await import('./commands/agent.js');
+    const { serveWorker } = await import('./commands/agent.ts');
     serveWorker();
   } else {
     const isBundle = import.meta.filename.endsWith('.cjs');
     if (isBundle && !SERVERS.includes(first ?? '')) {
-      const { cacheChunksOfCommand } = await import('../shared/chunk-loader.js');
+      const { cacheChunksOfCommand } = await import('../shared/chunk-loader.ts');
       cacheChunksOfCommand(import.meta.filename);
     }
     growThreadPool(first ?? '');
-    const { run } = await import('./program.js');
+    const { run } = await import('./program.ts');
     await run(process.argv.slice(2));
   }
 }
@@ -56,7 +56,7 @@ function growThreadPool(command: string): void {
 
 function write(text: string): void {
   process.stdout.on('error', async (error) =>
-    (await import('../terminal/output.js')).exitOnOutputError(error),
+    (await import('../terminal/output.ts')).exitOnOutputError(error),
   );
   process.stdout.write(text);
 }

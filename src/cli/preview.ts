@@ -1,7 +1,7 @@
 /** Marks the preview (docs/stability.md) in the help. commands.ts says which commands belong to it. */
 import type { Command } from 'commander';
-import { PREVIEW_NOTICE } from '../model/stability.js';
-import { PREVIEW_MARK } from './commands.js';
+import { PREVIEW_NOTICE } from '../model/stability.ts';
+import { PREVIEW_MARK } from './commands.ts';
 
 /** The preview's flags in stable commands. A flag without a command applies to all commands. */
 const PREVIEW_FLAGS: ReadonlySet<string> = new Set([

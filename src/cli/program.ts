@@ -1,9 +1,9 @@
 /** Parses the command line with commander, runs the command, and turns errors into exit codes. */
 import { Command, CommanderError } from 'commander';
-import { shell } from '../model/text/shell.js';
-import { packageVersion } from '../shared/package.js';
-import { EXIT, ExitError, formatError, toExitCode } from '../terminal/exit.js';
-import { guardOutput } from '../terminal/output.js';
+import { shell } from '../model/text/shell.ts';
+import { packageVersion } from '../shared/package.ts';
+import { EXIT, ExitError, formatError, toExitCode } from '../terminal/exit.ts';
+import { guardOutput } from '../terminal/output.ts';
 import {
   COMMANDS,
   DESCRIPTION,
@@ -13,15 +13,15 @@ import {
   loadCommand,
   overview,
   VERSION_HELP,
-} from './commands.js';
-import { removeEmptyVariables } from './lib/flags/empty-variables.js';
+} from './commands.ts';
+import { removeEmptyVariables } from './lib/flags/empty-variables.ts';
 import {
   passFlagsDown,
   refuseFlagsAsValues,
   refuseSwitchValues,
-} from './lib/flags/unused-flags.js';
-import { markPreview } from './preview.js';
-import { shortenHelp } from './short-help.js';
+} from './lib/flags/unused-flags.ts';
+import { markPreview } from './preview.ts';
+import { shortenHelp } from './short-help.ts';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
 export async function program(argv: readonly string[]): Promise<Command> {

@@ -6,7 +6,7 @@
  * missing from completions, from "did you mean" and from the settings of a configuration file.
  */
 import { type Command, Help } from 'commander';
-import { getFullName } from './lib/flags/unused-flags.js';
+import { getFullName } from './lib/flags/unused-flags.ts';
 
 const MANAGER_FLAGS = ['--name', '--initial-cluster', '--listen'];
 const WORKER_FLAGS = ['--handlers', '--slots', '--allow', '--cpu', '--memory'];

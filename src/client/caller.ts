@@ -1,20 +1,20 @@
-import { type ErrorCode, fromProblem, QuorateError } from '../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../protocol/http.js';
-import type { RouteName } from '../protocol/routes.js';
-import type { UnaryTransport } from '../protocol/transport.js';
-import { type Clock, systemClock } from '../shared/clock.js';
-import { type Random, systemRandom } from '../shared/random.js';
-import { parseDurationOption } from './duration.js';
-import { createList, type List } from './list.js';
-import { Managers } from './managers/find-leader.js';
-import { mapTasks } from './short-forms.js';
-import { withPayload } from './tasks/payloads.js';
+import { type ErrorCode, fromProblem, QuorateError } from '../protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../protocol/http.ts';
+import type { RouteName } from '../protocol/routes.ts';
+import type { UnaryTransport } from '../protocol/transport.ts';
+import { type Clock, systemClock } from '../shared/clock.ts';
+import { type Random, systemRandom } from '../shared/random.ts';
+import { parseDurationOption } from './duration.ts';
+import { createList, type List } from './list.ts';
+import { Managers } from './managers/find-leader.ts';
+import { mapTasks } from './short-forms.ts';
+import { withPayload } from './tasks/payloads.ts';
 import {
   execute,
   type OperationResult,
   type RetryContext,
   type RetryLimits,
-} from './transport/retry.js';
+} from './transport/retry.ts';
 
 export interface ClientOptions {
   /**

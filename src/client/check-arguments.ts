@@ -3,8 +3,8 @@
  * and `deleteTask(id, { dryRun: true })` would delete the task. The calls that change something
  * therefore refuse an argument that they would not read. client.ts lists those calls.
  */
-import { QuorateError } from '../protocol/errors.js';
-import { describeType } from './check-options.js';
+import { QuorateError } from '../protocol/errors.ts';
+import { describeType } from './check-options.ts';
 
 type Call = (...args: unknown[]) => Promise<unknown>;
 

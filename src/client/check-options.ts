@@ -1,6 +1,6 @@
-import { QuorateError } from '../protocol/errors.js';
-import { findOurName } from '../protocol/field-synonyms.js';
-import { isFields } from './short-forms.js';
+import { QuorateError } from '../protocol/errors.ts';
+import { findOurName } from '../protocol/field-synonyms.ts';
+import { isFields } from './short-forms.ts';
 
 /**
  * The names of all options. The compiler keeps such a table complete. An option that is marked as

@@ -4,14 +4,14 @@
  * which means that their code ignores the request to stop.
  */
 
-import { findSingleWriterMount } from '../model/service.js';
-import type { TaskTemplate } from '../model/task.js';
-import { shell } from '../model/text/shell.js';
-import { QuorateError } from '../protocol/errors.js';
-import type { NodeView } from '../protocol/schemas/nodes.js';
-import type { ServiceView } from '../protocol/schemas/services.js';
-import type { TaskView } from '../protocol/schemas/tasks.js';
-import { type Clock, sleep } from '../shared/clock.js';
+import { findSingleWriterMount } from '../model/service.ts';
+import type { TaskTemplate } from '../model/task.ts';
+import { shell } from '../model/text/shell.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import type { NodeView } from '../protocol/schemas/nodes.ts';
+import type { ServiceView } from '../protocol/schemas/services.ts';
+import type { TaskView } from '../protocol/schemas/tasks.ts';
+import { type Clock, sleep } from '../shared/clock.ts';
 
 export interface DrainOptions {
   /**

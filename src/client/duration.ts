@@ -1,5 +1,5 @@
-import { parseDurationMs } from '../model/text/durations.js';
-import { QuorateError } from '../protocol/errors.js';
+import { parseDurationMs } from '../model/text/durations.ts';
+import { QuorateError } from '../protocol/errors.ts';
 
 /** Converts an option such as `'30s'` or 30000 to milliseconds. Throws `invalidRequest`. */
 export function parseDurationOption(option: string, value: number | string): number {

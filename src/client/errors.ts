@@ -1,9 +1,9 @@
-import type { SerializedError } from '../model/task.js';
-import { formatErrorChain, formatStack } from '../model/tasks/error-text.js';
-import { shareAcrossCopies } from '../model/util/instanceof.js';
-import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
-import { InvalidInputError } from '../protocol/handlers.js';
-import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
+import type { SerializedError } from '../model/task.ts';
+import { formatErrorChain, formatStack } from '../model/tasks/error-text.ts';
+import { shareAcrossCopies } from '../model/util/instanceof.ts';
+import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.ts';
+import { InvalidInputError } from '../protocol/handlers.ts';
+import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.ts';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>

@@ -1,12 +1,12 @@
-import type { EventAction, EventKind, EventType } from '../model/event-types.js';
-import { CompactedError, fromProblem, QuorateError } from '../protocol/errors.js';
-import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
-import type { QueryOf } from '../protocol/http.js';
-import { RETRYABLE_CODES } from '../protocol/repeats.js';
-import type { CallFailure } from '../protocol/transport.js';
-import { pause } from '../shared/clock.js';
-import { jitter } from '../shared/random.js';
-import type { RetryContext } from './transport/retry.js';
+import type { EventAction, EventKind, EventType } from '../model/event-types.ts';
+import { CompactedError, fromProblem, QuorateError } from '../protocol/errors.ts';
+import { type EventLine, type EventView, isEvent } from '../protocol/events.ts';
+import type { QueryOf } from '../protocol/http.ts';
+import { RETRYABLE_CODES } from '../protocol/repeats.ts';
+import type { CallFailure } from '../protocol/transport.ts';
+import { pause } from '../shared/clock.ts';
+import { jitter } from '../shared/random.ts';
+import type { RetryContext } from './transport/retry.ts';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {

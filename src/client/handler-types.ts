@@ -1,11 +1,11 @@
 /* The types of requests. A client that knows the handlers accepts only their names and inputs. */
 
-import type { TimeOption } from '../model/task.js';
-import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
-import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.js';
-import type { Manifest, ServiceDefinition } from '../protocol/schemas/services.js';
-import type { TaskRequest } from '../protocol/schemas/tasks.js';
-import type { WorkflowDefinition } from '../protocol/schemas/workflows.js';
+import type { TimeOption } from '../model/task.ts';
+import type { Handlers, InputOf, NameOf } from '../protocol/handlers.ts';
+import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.ts';
+import type { Manifest, ServiceDefinition } from '../protocol/schemas/services.ts';
+import type { TaskRequest } from '../protocol/schemas/tasks.ts';
+import type { WorkflowDefinition } from '../protocol/schemas/workflows.ts';
 
 type InputField<Input> = undefined extends Input
   ? { readonly input?: Input }

@@ -1,4 +1,4 @@
-import { QuorateError } from '../protocol/errors.js';
+import { QuorateError } from '../protocol/errors.ts';
 
 /**
  * The result of every `list` call. `await` gives an array of all items. `for await` gives them one

@@ -1,23 +1,23 @@
 import { types } from 'node:util';
 import { v7 } from 'uuid';
-import { parsePayload, stringifyPayload, toBigInt } from '../model/util/json-numbers.js';
-import { QuorateError } from '../protocol/errors.js';
+import { parsePayload, stringifyPayload, toBigInt } from '../model/util/json-numbers.ts';
+import { QuorateError } from '../protocol/errors.ts';
 import {
   type Handlers,
   type InputOf,
   type NameOf,
   type ResultOf,
   withInput,
-} from '../protocol/handlers.js';
-import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
-import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
-import type { UnaryTransport } from '../protocol/transport.js';
-import { uuidBytes } from '../shared/random.js';
-import type { ClientOptions } from './caller.js';
-import { checkOptions, type OptionNames } from './check-options.js';
-import { Client } from './client.js';
-import { parseDurationOption } from './duration.js';
-import { TaskFailedError, TasksRejectedError, toRefusedResult } from './errors.js';
+} from '../protocol/handlers.ts';
+import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.ts';
+import type { SubmittedWorkflow } from '../protocol/schemas/workflows.ts';
+import type { UnaryTransport } from '../protocol/transport.ts';
+import { uuidBytes } from '../shared/random.ts';
+import type { ClientOptions } from './caller.ts';
+import { checkOptions, type OptionNames } from './check-options.ts';
+import { Client } from './client.ts';
+import { parseDurationOption } from './duration.ts';
+import { TaskFailedError, TasksRejectedError, toRefusedResult } from './errors.ts';
 import type {
   AnyWork,
   HandlerArgs,
@@ -25,16 +25,16 @@ import type {
   TaskOptions,
   TaskWithId,
   WorkOf,
-} from './handler-types.js';
-import { SchedulesApi } from './resources/schedules.js';
-import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
-import { expandTask, isFields } from './short-forms.js';
-import { checkJsonInput } from './tasks/check-input.js';
-import { GroupOrder, getOrderKey } from './tasks/group-order.js';
-import { mayCancel } from './tasks/shared-task.js';
-import type { WaitOptions } from './tasks/wait.js';
-import { SubmitTransport } from './transport/submit-socket.js';
-import { Workflow, type WorkflowOptions } from './workflow.js';
+} from './handler-types.ts';
+import { SchedulesApi } from './resources/schedules.ts';
+import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.ts';
+import { expandTask, isFields } from './short-forms.ts';
+import { checkJsonInput } from './tasks/check-input.ts';
+import { GroupOrder, getOrderKey } from './tasks/group-order.ts';
+import { mayCancel } from './tasks/shared-task.ts';
+import type { WaitOptions } from './tasks/wait.ts';
+import { SubmitTransport } from './transport/submit-socket.ts';
+import { Workflow, type WorkflowOptions } from './workflow.ts';
 
 /**
  * A function that wraps the submit of each task. The task already has its id at that point. Call

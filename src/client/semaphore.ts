@@ -1,4 +1,4 @@
-import type { Clock } from '../shared/clock.js';
+import type { Clock } from '../shared/clock.ts';
 
 interface Waiter {
   /** A waiter that has given up stays in the list, until `release` skips it. */

@@ -8,8 +8,8 @@
  *
  * Everything else is passed on as it is, for the manager to check.
  */
-import { type FieldPath, fieldError } from '../protocol/errors.js';
-import type { TaskRequest } from '../protocol/schemas/tasks.js';
+import { type FieldPath, fieldError } from '../protocol/errors.ts';
+import type { TaskRequest } from '../protocol/schemas/tasks.ts';
 
 export type Fields = Readonly<Record<string, unknown>>;
 

@@ -1,11 +1,11 @@
 import { setMaxListeners } from 'node:events';
-import { parsePayload, toBigInt } from '../model/util/json-numbers.js';
-import type { StreamPage } from '../protocol/schemas/task-streams.js';
-import type { TaskView } from '../protocol/schemas/tasks.js';
-import type { Caller } from './caller.js';
-import type { Followers } from './tasks/log-polls.js';
-import { throwUnlessOutage } from './tasks/wait.js';
-import { POLL_MS, WaitSet } from './tasks/wait-set.js';
+import { parsePayload, toBigInt } from '../model/util/json-numbers.ts';
+import type { StreamPage } from '../protocol/schemas/task-streams.ts';
+import type { TaskView } from '../protocol/schemas/tasks.ts';
+import type { Caller } from './caller.ts';
+import type { Followers } from './tasks/log-polls.ts';
+import { throwUnlessOutage } from './tasks/wait.ts';
+import { POLL_MS, WaitSet } from './tasks/wait-set.ts';
 
 /** The options of `stream`. */
 export interface StreamOptions {

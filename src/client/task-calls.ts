@@ -1,27 +1,27 @@
-import { type ErrorGroup, ErrorGroupTotals } from '../model/tasks/error-groups.js';
-import { fromProblem, QuorateError } from '../protocol/errors.js';
-import type { QueryOf, ResponseOf } from '../protocol/http.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../model/tasks/error-groups.ts';
+import { fromProblem, QuorateError } from '../protocol/errors.ts';
+import type { QueryOf, ResponseOf } from '../protocol/http.ts';
 import type {
   CheckpointView,
   Explanation,
   SubmitResult,
   TaskRequest,
   TaskView,
-} from '../protocol/schemas/tasks.js';
-import { Caller, type ClientOptions } from './caller.js';
-import { checkOptions, describeType, requireFilter } from './check-options.js';
-import { TasksRejectedError, toErrorCode, toRefusedResult, withTaskId } from './errors.js';
-import type { AnyWork, ByHandler, TaskWithId } from './handler-types.js';
-import { createList, type List } from './list.js';
-import { expandTask, isFields } from './short-forms.js';
-import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js';
-import { Followers } from './tasks/log-polls.js';
-import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.js';
-import { estimateBytes, withPayload } from './tasks/payloads.js';
-import { getSuccessor } from './tasks/shared-task.js';
-import { SubmitBatcher } from './tasks/submit-batcher.js';
-import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.js';
-import { toQuery } from './transport/request.js';
+} from '../protocol/schemas/tasks.ts';
+import { Caller, type ClientOptions } from './caller.ts';
+import { checkOptions, describeType, requireFilter } from './check-options.ts';
+import { TasksRejectedError, toErrorCode, toRefusedResult, withTaskId } from './errors.ts';
+import type { AnyWork, ByHandler, TaskWithId } from './handler-types.ts';
+import { createList, type List } from './list.ts';
+import { expandTask, isFields } from './short-forms.ts';
+import { type StreamEvent, type StreamOptions, StreamReader } from './stream.ts';
+import { Followers } from './tasks/log-polls.ts';
+import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.ts';
+import { estimateBytes, withPayload } from './tasks/payloads.ts';
+import { getSuccessor } from './tasks/shared-task.ts';
+import { SubmitBatcher } from './tasks/submit-batcher.ts';
+import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.ts';
+import { toQuery } from './transport/request.ts';
 
 /** Selects tasks, which must match all given fields. `serviceId` and `undo` are a preview. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;

@@ -1,28 +1,28 @@
-import { fromProblem } from '../protocol/errors.js';
-import type { QueryOf, ResponseOf } from '../protocol/http.js';
+import { fromProblem } from '../protocol/errors.ts';
+import type { QueryOf, ResponseOf } from '../protocol/http.ts';
 import type {
   PurgeFilter,
   RetriedTask,
   SubmitResult,
   TaskUpdate,
   TaskView,
-} from '../protocol/schemas/tasks.js';
-import { encodeValue } from '../shared/payload.js';
-import { randomString } from '../shared/random.js';
-import { isRejectedRepeat } from './caller.js';
-import { checkOptions, requireFields, requireFilter, requireValues } from './check-options.js';
-import type { AnyWork, WithDates } from './handler-types.js';
-import { TaskCalls } from './task-calls.js';
-import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.js';
-import { checkSignalValue } from './tasks/check-input.js';
+} from '../protocol/schemas/tasks.ts';
+import { encodeValue } from '../shared/payload.ts';
+import { randomString } from '../shared/random.ts';
+import { isRejectedRepeat } from './caller.ts';
+import { checkOptions, requireFields, requireFilter, requireValues } from './check-options.ts';
+import type { AnyWork, WithDates } from './handler-types.ts';
+import { TaskCalls } from './task-calls.ts';
+import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.ts';
+import { checkSignalValue } from './tasks/check-input.ts';
 import {
   type NamedRetryResult,
   type RetryChoices,
   retryNamed,
   toRetryChoices,
-} from './tasks/named-retries.js';
-import { rerun, TASK_ID_LENGTH } from './tasks/rerun.js';
-import { toQuery } from './transport/request.js';
+} from './tasks/named-retries.ts';
+import { rerun, TASK_ID_LENGTH } from './tasks/rerun.ts';
+import { toQuery } from './transport/request.ts';
 
 /** The part of `Client` that changes existing tasks, one at a time or by a filter. */
 export class TaskChanges<Name extends string, Work extends AnyWork> extends TaskCalls<Name, Work> {

@@ -1,12 +1,12 @@
-import type { Condition } from '../model/task.js';
-import { QuorateError } from '../protocol/errors.js';
-import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.js';
-import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
-import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workflows.js';
-import { TaskFailedError } from './errors.js';
-import type { AnyWork, HandlerArgs, TaskOptions, WorkflowOf, WorkOf } from './handler-types.js';
-import { expandTask } from './short-forms.js';
-import type { WaitOptions } from './tasks/wait.js';
+import type { Condition } from '../model/task.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.ts';
+import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.ts';
+import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workflows.ts';
+import { TaskFailedError } from './errors.ts';
+import type { AnyWork, HandlerArgs, TaskOptions, WorkflowOf, WorkOf } from './handler-types.ts';
+import { expandTask } from './short-forms.ts';
+import type { WaitOptions } from './tasks/wait.ts';
 
 /** A task of the same or an earlier workflow, or the id of any earlier task, workflow or array. */
 type Target = TaskHandle<unknown> | Pick<Workflow, 'id' | 'get'> | string;

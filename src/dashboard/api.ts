@@ -1,10 +1,10 @@
 /** The dashboard's requests to the HTTP API, and their paging. Writes go through write.ts. */
-import { parseDocument, stringifyJson } from '../model/util/json-numbers.js';
-import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
-import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
-import { RETRYABLE_CODES } from '../protocol/repeats.js';
-import { type JsonRoute, routes } from '../protocol/routes.js';
-import { loginHeader } from '../protocol/token.js';
+import { parseDocument, stringifyJson } from '../model/util/json-numbers.ts';
+import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.ts';
+import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.ts';
+import { RETRYABLE_CODES } from '../protocol/repeats.ts';
+import { type JsonRoute, routes } from '../protocol/routes.ts';
+import { loginHeader } from '../protocol/token.ts';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
 export class ApiError extends Error {

@@ -1,16 +1,16 @@
 import { useEffect, useState } from 'preact/hooks';
-import type { EventView } from '../protocol/events.js';
-import { type ApiError, callApi, getLoginHeaders } from './api.js';
-import { KnownNodes } from './components/task-state.js';
-import { ConnectionBanner, useConnection } from './connection.js';
-import { follow } from './follow.js';
-import { Frame } from './frame.js';
-import { useLoader, useQuery } from './hooks.js';
-import { Page } from './page.js';
-import { useLocation } from './router.js';
-import { syncClock } from './text.js';
-import type { ViewProps } from './view-props.js';
-import { Login } from './views/login.js';
+import type { EventView } from '../protocol/events.ts';
+import { type ApiError, callApi, getLoginHeaders } from './api.ts';
+import { KnownNodes } from './components/task-state.tsx';
+import { ConnectionBanner, useConnection } from './connection.tsx';
+import { follow } from './follow.ts';
+import { Frame } from './frame.tsx';
+import { useLoader, useQuery } from './hooks.ts';
+import { Page } from './page.tsx';
+import { useLocation } from './router.ts';
+import { syncClock } from './text.ts';
+import type { ViewProps } from './view-props.ts';
+import { Login } from './views/login.tsx';
 
 const POLL_MS = 2000;
 /** The caller's identity is polled, because the first request may fail. */

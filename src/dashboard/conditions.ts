@@ -3,9 +3,9 @@
  * what the task is waiting for, such as `backlog` or `delayed` (model/tasks/condition.ts). This
  * file translates between those conditions and the states and pending reasons of the API.
  */
-import type { PendingReason } from '../model/queue.js';
-import { type Condition, listReasons, REASON_NAMES } from '../model/tasks/condition.js';
-import type { QueueSummary } from '../protocol/schemas/overview.js';
+import type { PendingReason } from '../model/queue.ts';
+import { type Condition, listReasons, REASON_NAMES } from '../model/tasks/condition.ts';
+import type { QueueSummary } from '../protocol/schemas/overview.ts';
 
 /** The filter that lists the tasks in a condition: its reason if it has only one, or else `state`. */
 export function toListFilter(condition: Condition): {

@@ -1,10 +1,10 @@
 /** Finds out whether the page is up to date, and if it is not, says why and what to do. */
 import type { ComponentChildren } from 'preact';
-import type { ClusterView } from '../protocol/schemas/cluster.js';
-import { type ApiError, callApi } from './api.js';
-import { Runbook } from './components/runbook.js';
-import { useLoader } from './hooks.js';
-import { duration } from './text.js';
+import type { ClusterView } from '../protocol/schemas/cluster.ts';
+import { type ApiError, callApi } from './api.ts';
+import { Runbook } from './components/runbook.tsx';
+import { useLoader } from './hooks.ts';
+import { duration } from './text.ts';
 
 const PROBE_EVERY_MS = 1000;
 const PROBE_TIMEOUT_MS = 3000;

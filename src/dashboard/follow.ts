@@ -1,8 +1,8 @@
-import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
-import { LineSplitter } from '../protocol/ndjson.js';
-import { routes } from '../protocol/routes.js';
-import { formatQuery, getLoginHeaders, sleep } from './api.js';
-import { untilVisible } from './hooks.js';
+import { type EventLine, type EventView, isEvent } from '../protocol/events.ts';
+import { LineSplitter } from '../protocol/ndjson.ts';
+import { routes } from '../protocol/routes.ts';
+import { formatQuery, getLoginHeaders, sleep } from './api.ts';
+import { untilVisible } from './hooks.ts';
 
 /** A slower request is aborted. The next request continues after the last event received. */
 const TIMEOUT_MS = 12_000;

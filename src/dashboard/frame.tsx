@@ -1,12 +1,12 @@
 import { type ComponentChildren, createContext } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
-import { PAGES } from '../protocol/dashboard-pages.js';
-import type { ClusterView } from '../protocol/schemas/cluster.js';
-import { logOut } from './api.js';
-import { State } from './components/common.js';
-import { type Connection, ConnectionBanner } from './connection.js';
-import { linkTo } from './router.js';
-import { LOCAL_ZONE } from './text.js';
+import { PAGES } from '../protocol/dashboard-pages.ts';
+import type { ClusterView } from '../protocol/schemas/cluster.ts';
+import { logOut } from './api.ts';
+import { State } from './components/common.tsx';
+import { type Connection, ConnectionBanner } from './connection.tsx';
+import { linkTo } from './router.ts';
+import { LOCAL_ZONE } from './text.ts';
 
 const SetSubject = createContext((_subject: string | null) => {});
 

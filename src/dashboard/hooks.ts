@@ -1,8 +1,8 @@
 /** Hooks that load data from the API and keep it up to date, or that track a user's action. */
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
-import type { ResponseOf } from '../protocol/http.js';
-import type { JsonRoute } from '../protocol/routes.js';
-import { ApiError, type ApiInput, callApi, isTransient } from './api.js';
+import type { ResponseOf } from '../protocol/http.ts';
+import type { JsonRoute } from '../protocol/routes.ts';
+import { ApiError, type ApiInput, callApi, isTransient } from './api.ts';
 
 export interface QueryState<Data> {
   /** The last response, or null before the first. It is kept while later requests fail. */

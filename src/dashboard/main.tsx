@@ -1,7 +1,7 @@
 import { render } from 'preact';
-import { KEY_PARAMETER, keyHeader } from '../protocol/dashboard-pages.js';
-import { logIn } from './api.js';
-import { App } from './app.js';
+import { KEY_PARAMETER, keyHeader } from '../protocol/dashboard-pages.ts';
+import { logIn } from './api.ts';
+import { App } from './app.tsx';
 
 declare global {
   /** The types of handlers mention Buffer, and the dashboard lacks the types of Node.js. */

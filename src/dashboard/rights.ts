@@ -1,6 +1,6 @@
-import { allows, type Rights } from '../model/access/permissions.js';
-import { mayCall, type RouteName } from '../protocol/routes.js';
-import type { ViewProps } from './view-props.js';
+import { allows, type Rights } from '../model/access/permissions.ts';
+import { mayCall, type RouteName } from '../protocol/routes.ts';
+import type { ViewProps } from './view-props.ts';
 
 /**
  * `role` is null if the cluster needs no tokens, and everything is then allowed. `scope` has the

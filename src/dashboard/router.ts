@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
-import { PAGES } from '../protocol/dashboard-pages.js';
-import { formatQuery } from './api.js';
+import { PAGES } from '../protocol/dashboard-pages.ts';
+import { formatQuery } from './api.ts';
 
 export type Query = { readonly [name: string]: string };
 

@@ -1,9 +1,9 @@
 /** Formats numbers, times and events for the screen. */
 
-import { formatWorkerActor } from '../model/event.js';
-import type { ManagerAction } from '../model/event-types.js';
-import { formatDuration } from '../model/text/durations.js';
-import type { EventView } from '../protocol/events.js';
+import { formatWorkerActor } from '../model/event.ts';
+import type { ManagerAction } from '../model/event-types.ts';
+import { formatDuration } from '../model/text/durations.ts';
+import type { EventView } from '../protocol/events.ts';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
@@ -19,7 +19,7 @@ export function duration(ms: number): string {
   return ms < 1000 ? `${(Math.max(0, ms) / 1000).toFixed(1)} s` : formatDuration(ms);
 }
 
-export { formatPreciseDuration as preciseDuration } from '../model/text/durations.js';
+export { formatPreciseDuration as preciseDuration } from '../model/text/durations.ts';
 
 /** For example 512 MiB or 1.5 GiB. */
 export function memory(miB: number): string {

@@ -1,7 +1,7 @@
-import type { Role } from '../model/access/credentials.js';
-import type { EventView } from '../protocol/events.js';
-import type { Overview } from '../protocol/schemas/overview.js';
-import type { Query } from './router.js';
+import type { Role } from '../model/access/credentials.ts';
+import type { EventView } from '../protocol/events.ts';
+import type { Overview } from '../protocol/schemas/overview.ts';
+import type { Query } from './router.ts';
 
 export interface ViewProps {
   readonly overview: Overview;

@@ -8,12 +8,12 @@
  * - It rejects with `UnknownOutcome`, and may have taken effect.
  * - It rejects with another ApiError, and has not taken effect.
  */
-import type { ErrorCode } from '../protocol/errors.js';
-import type { ResponseOf } from '../protocol/http.js';
-import { CALL_ID_LENGTH, toStampHeaders } from '../protocol/late-write-headers.js';
-import { isConclusive, USABLE_WINDOW_SHARE } from '../protocol/repeats.js';
-import { isSubmit, type JsonRoute } from '../protocol/routes.js';
-import { ApiError, type ApiInput, callApi, callWithRetries } from './api.js';
+import type { ErrorCode } from '../protocol/errors.ts';
+import type { ResponseOf } from '../protocol/http.ts';
+import { CALL_ID_LENGTH, toStampHeaders } from '../protocol/late-write-headers.ts';
+import { isConclusive, USABLE_WINDOW_SHARE } from '../protocol/repeats.ts';
+import { isSubmit, type JsonRoute } from '../protocol/routes.ts';
+import { ApiError, type ApiInput, callApi, callWithRetries } from './api.ts';
 
 /** A try that hangs must leave time for a repeat. */
 const TRY_TIMEOUT_MS = 10_000;

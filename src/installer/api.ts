@@ -7,26 +7,26 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
-import { createHttpTransport, streamBackup } from '../client/transport/http-call.js';
-import { fromProblem, type Problem, QuorateError } from '../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../protocol/http.js';
+import { createHttpTransport, streamBackup } from '../client/transport/http-call.ts';
+import { fromProblem, type Problem, QuorateError } from '../protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../protocol/http.ts';
 import {
   CALL_ID_LENGTH,
   takesStamp,
   UNKNOWN_TERM,
   type WriteStamp,
-} from '../protocol/late-write-headers.js';
-import type { RouteName } from '../protocol/routes.js';
-import type { ClusterView } from '../protocol/schemas/cluster.js';
-import { parseToken } from '../protocol/token.js';
-import type { RequestResult } from '../protocol/transport.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import { randomString, systemRandom } from '../shared/random.js';
-import { readContexts } from '../terminal/contexts.js';
-import { API_PORT, runsManager, STARTED } from './layout.js';
-import type { Host } from './machines/host.js';
-import type { RunningTask } from './plan/describe.js';
-import type { ClusterFacts, Members, NodeFacts } from './plan/facts.js';
+} from '../protocol/late-write-headers.ts';
+import type { RouteName } from '../protocol/routes.ts';
+import type { ClusterView } from '../protocol/schemas/cluster.ts';
+import { parseToken } from '../protocol/token.ts';
+import type { RequestResult } from '../protocol/transport.ts';
+import { sleep, systemClock } from '../shared/clock.ts';
+import { randomString, systemRandom } from '../shared/random.ts';
+import { readContexts } from '../terminal/contexts.ts';
+import { API_PORT, runsManager, STARTED } from './layout.ts';
+import type { Host } from './machines/host.ts';
+import type { RunningTask } from './plan/describe.ts';
+import type { ClusterFacts, Members, NodeFacts } from './plan/facts.ts';
 
 const REQUEST_MS = 10_000;
 /** A call is repeated for this long while the cluster has no leader. */

@@ -13,34 +13,34 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { hostname, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import pLimit from 'p-limit';
-import { isWindows } from '../../system/platform.js';
-import { clusterDigest } from '../client/access/fetch-ca.js';
-import { shell } from '../model/text/shell.js';
-import { parseToken, SECRET_LENGTH } from '../protocol/token.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import { randomString, systemRandom } from '../shared/random.js';
-import { readContexts } from '../terminal/contexts.js';
-import { formatError, formatErrorMessage, invalidConfig, UsageError } from '../terminal/exit.js';
-import { formatTime, print, printStderr } from '../terminal/output.js';
-import { saveLogin } from '../terminal/ssh-tunnel.js';
-import { ClusterApi } from './api.js';
-import { applyStore, checkStore, type StoreContext } from './backup-store.js';
-import { describeRestore, readOutcome } from './backups/outcome.js';
-import { addEmptyMachines, findUnfinished } from './backups/plan.js';
-import { Restore, type RestoreOptions } from './backups/restore.js';
-import { LostVolumes } from './backups/volumes.js';
-import { hashFile } from './cache.js';
-import type { ClusterFile, Machine } from './cluster-file.js';
-import { failIfAny, refuseIfAny } from './errors.js';
-import { runsManager, runsWorker } from './layout.js';
-import { ClusterLock } from './lock.js';
-import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './machines/disks.js';
-import { POLL_MS } from './machines/health.js';
-import { Host } from './machines/host.js';
-import { planProbes, probePorts } from './machines/ports.js';
-import { toReached } from './machines/provision.js';
-import { connect } from './machines/shell.js';
-import { describeInterruptions, describeStep } from './plan/describe.js';
+import { isWindows } from '../../system/platform.ts';
+import { clusterDigest } from '../client/access/fetch-ca.ts';
+import { shell } from '../model/text/shell.ts';
+import { parseToken, SECRET_LENGTH } from '../protocol/token.ts';
+import { sleep, systemClock } from '../shared/clock.ts';
+import { randomString, systemRandom } from '../shared/random.ts';
+import { readContexts } from '../terminal/contexts.ts';
+import { formatError, formatErrorMessage, invalidConfig, UsageError } from '../terminal/exit.ts';
+import { formatTime, print, printStderr } from '../terminal/output.ts';
+import { saveLogin } from '../terminal/ssh-tunnel.ts';
+import { ClusterApi } from './api.ts';
+import { applyStore, checkStore, type StoreContext } from './backup-store.ts';
+import { describeRestore, readOutcome } from './backups/outcome.ts';
+import { addEmptyMachines, findUnfinished } from './backups/plan.ts';
+import { Restore, type RestoreOptions } from './backups/restore.ts';
+import { LostVolumes } from './backups/volumes.ts';
+import { hashFile } from './cache.ts';
+import type { ClusterFile, Machine } from './cluster-file.ts';
+import { failIfAny, refuseIfAny } from './errors.ts';
+import { runsManager, runsWorker } from './layout.ts';
+import { ClusterLock } from './lock.ts';
+import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './machines/disks.ts';
+import { POLL_MS } from './machines/health.ts';
+import { Host } from './machines/host.ts';
+import { planProbes, probePorts } from './machines/ports.ts';
+import { toReached } from './machines/provision.ts';
+import { connect } from './machines/shell.ts';
+import { describeInterruptions, describeStep } from './plan/describe.ts';
 import {
   type ClusterFacts,
   findProblem,
@@ -48,19 +48,19 @@ import {
   type Reached,
   type RestoreRecord,
   type Unreached,
-} from './plan/facts.js';
-import { makePlan } from './plan/make-plan.js';
+} from './plan/facts.ts';
+import { makePlan } from './plan/make-plan.ts';
 import {
   checkReach,
   describeUnreached,
   listNames,
   type Plan,
   type Situation,
-} from './plan/plan.js';
-import { readGivenOrSavedKeys } from './recovery-keys.js';
-import { openRelease } from './release.js';
-import { getApiUrl } from './settings.js';
-import { type RunContext, StepRunner } from './steps.js';
+} from './plan/plan.ts';
+import { readGivenOrSavedKeys } from './recovery-keys.ts';
+import { openRelease } from './release.ts';
+import { getApiUrl } from './settings.ts';
+import { type RunContext, StepRunner } from './steps.ts';
 
 export interface ApplyOptions extends DiskOptions {
   readonly create: boolean;

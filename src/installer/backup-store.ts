@@ -4,17 +4,17 @@
  * of the recovery key. A drill is a restore that makes an independent copy of a cluster.
  */
 import { existsSync } from 'node:fs';
-import { readStoreCredentials } from '../backups/credentials.js';
-import { toPublicKey, toRecipient } from '../backups/keys.js';
-import { formatStore } from '../model/backups/store.js';
-import type { BackupStoreResponse } from '../protocol/backups/store-schemas.js';
-import { QuorateError } from '../protocol/errors.js';
-import { print } from '../terminal/output.js';
-import type { ClusterApi } from './api.js';
-import type { BackupsSection } from './cluster-file.js';
-import { describeStoreChange, planStore, type StoreChange } from './plan/backup-store.js';
-import type { ClusterFacts, LedCluster } from './plan/facts.js';
-import { addRecoveryKey, getKeyFolder, readGivenOrSavedKeys } from './recovery-keys.js';
+import { readStoreCredentials } from '../backups/credentials.ts';
+import { toPublicKey, toRecipient } from '../backups/keys.ts';
+import { formatStore } from '../model/backups/store.ts';
+import type { BackupStoreResponse } from '../protocol/backups/store-schemas.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { print } from '../terminal/output.ts';
+import type { ClusterApi } from './api.ts';
+import type { BackupsSection } from './cluster-file.ts';
+import { describeStoreChange, planStore, type StoreChange } from './plan/backup-store.ts';
+import type { ClusterFacts, LedCluster } from './plan/facts.ts';
+import { addRecoveryKey, getKeyFolder, readGivenOrSavedKeys } from './recovery-keys.ts';
 
 export interface StoreContext {
   readonly backups: BackupsSection | null;

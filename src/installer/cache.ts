@@ -2,8 +2,8 @@ import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
-import { requireUserDirectory } from '../shared/user-directories.js';
-import { invalidConfig } from '../terminal/exit.js';
+import { requireUserDirectory } from '../shared/user-directories.ts';
+import { invalidConfig } from '../terminal/exit.ts';
 
 /**
  * Returns the path of a file in the user's cache, and calls `create` if it is missing. `create`

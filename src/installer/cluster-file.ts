@@ -1,22 +1,22 @@
 /** Reads cluster.yaml (docs/operations/install.md#the-file). */
 import { isIP } from 'node:net';
 import { dirname, posix, resolve } from 'node:path';
-import { checkAddress } from '../backups/store.js';
+import { checkAddress } from '../backups/store.ts';
 import {
   DEFAULT_REGION,
   DEFAULT_RETENTION,
   MAX_KEPT,
   REGION_PATTERN,
   type Retention,
-} from '../model/backups/store.js';
-import { parseDurationMs } from '../model/text/durations.js';
-import { didYouMean } from '../protocol/did-you-mean.js';
-import type { QuorateError } from '../protocol/errors.js';
-import { REQUEST_DURATIONS } from '../protocol/schemas/common.js';
-import { readTextFile } from '../shared/text-file.js';
-import { invalidConfig } from '../terminal/exit.js';
-import { isMap, isScalar, isSeq, type YamlEntry, YamlFile } from '../terminal/yaml.js';
-import { DATA_ROOT, ROLES, type Role } from './layout.js';
+} from '../model/backups/store.ts';
+import { parseDurationMs } from '../model/text/durations.ts';
+import { didYouMean } from '../protocol/did-you-mean.ts';
+import type { QuorateError } from '../protocol/errors.ts';
+import { REQUEST_DURATIONS } from '../protocol/schemas/common.ts';
+import { readTextFile } from '../shared/text-file.ts';
+import { invalidConfig } from '../terminal/exit.ts';
+import { isMap, isScalar, isSeq, type YamlEntry, YamlFile } from '../terminal/yaml.ts';
+import { DATA_ROOT, ROLES, type Role } from './layout.ts';
 
 /** The value of a setting. A list or a map stands for a repeated flag. */
 export type SettingValue = string | readonly string[] | Readonly<Record<string, string>>;

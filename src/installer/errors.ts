@@ -1,6 +1,6 @@
-import { OUTPUT_HEADING } from '../model/tasks/error-text.js';
-import { EXIT, ExitError, formatErrorMessage } from '../terminal/exit.js';
-import { printStderr } from '../terminal/output.js';
+import { OUTPUT_HEADING } from '../model/tasks/error-text.ts';
+import { EXIT, ExitError, formatErrorMessage } from '../terminal/exit.ts';
+import { printStderr } from '../terminal/output.ts';
 
 /** A run cannot continue. `output` is what a program on the machine has printed. */
 export class InstallError extends Error {

@@ -4,22 +4,22 @@
  */
 
 import { existsSync } from 'node:fs';
-import { shell } from '../model/text/shell.js';
-import { isOlderRelease } from '../model/util/compare-releases.js';
-import { parseToken } from '../protocol/token.js';
-import { UsageError } from '../terminal/exit.js';
-import { createTokenFile } from '../terminal/token-file.js';
-import { createHolder } from './apply.js';
-import { hashFile } from './cache.js';
-import type { ClusterFile, Machine } from './cluster-file.js';
-import { InstallError, refuseIfAny } from './errors.js';
-import { API_PORT, JOIN_ROLES, runsManager } from './layout.js';
-import { ClusterLock } from './lock.js';
-import { checkReplacedDisks, describeMissingDisk } from './machines/disks.js';
-import { GiveUp, report, waitForUnit } from './machines/health.js';
-import { Host } from './machines/host.js';
-import { findOpen, planProbes, probePorts } from './machines/ports.js';
-import { runPrepare } from './machines/prepare.js';
+import { shell } from '../model/text/shell.ts';
+import { isOlderRelease } from '../model/util/compare-releases.ts';
+import { parseToken } from '../protocol/token.ts';
+import { UsageError } from '../terminal/exit.ts';
+import { createTokenFile } from '../terminal/token-file.ts';
+import { createHolder } from './apply.ts';
+import { hashFile } from './cache.ts';
+import type { ClusterFile, Machine } from './cluster-file.ts';
+import { InstallError, refuseIfAny } from './errors.ts';
+import { API_PORT, JOIN_ROLES, runsManager } from './layout.ts';
+import { ClusterLock } from './lock.ts';
+import { checkReplacedDisks, describeMissingDisk } from './machines/disks.ts';
+import { GiveUp, report, waitForUnit } from './machines/health.ts';
+import { Host } from './machines/host.ts';
+import { findOpen, planProbes, probePorts } from './machines/ports.ts';
+import { runPrepare } from './machines/prepare.ts';
 import {
   beginChange,
   type Change,
@@ -28,14 +28,14 @@ import {
   initCluster,
   toReached,
   upload,
-} from './machines/provision.js';
-import { localShell } from './machines/shell.js';
-import { listChanges } from './plan/changes.js';
-import { checkMachines } from './plan/checks.js';
-import { getVersion, type Reached, type UnitFacts } from './plan/facts.js';
-import { listNames } from './plan/plan.js';
-import { openRelease, type Release } from './release.js';
-import { getApiUrl } from './settings.js';
+} from './machines/provision.ts';
+import { localShell } from './machines/shell.ts';
+import { listChanges } from './plan/changes.ts';
+import { checkMachines } from './plan/checks.ts';
+import { getVersion, type Reached, type UnitFacts } from './plan/facts.ts';
+import { listNames } from './plan/plan.ts';
+import { openRelease, type Release } from './release.ts';
+import { getApiUrl } from './settings.ts';
 
 export interface InstallOptions {
   readonly create: boolean;

@@ -11,13 +11,13 @@
  * different machines exclude each other as well. In addition, every script that changes a machine
  * checks that its run still holds that machine's lock (host.ts).
  */
-import { majority } from '../../raft/quorum.js';
-import { shellQuote } from '../model/text/shell.js';
-import { systemClock, waitAtMost } from '../shared/clock.js';
-import { InstallError } from './errors.js';
-import { BUSY, HOLDER, LOCK, runsManager } from './layout.js';
-import type { Host } from './machines/host.js';
-import { readFirstLine, type Session, summarize } from './machines/shell.js';
+import { majority } from '../../raft/quorum.ts';
+import { shellQuote } from '../model/text/shell.ts';
+import { systemClock, waitAtMost } from '../shared/clock.ts';
+import { InstallError } from './errors.ts';
+import { BUSY, HOLDER, LOCK, runsManager } from './layout.ts';
+import type { Host } from './machines/host.ts';
+import { readFirstLine, type Session, summarize } from './machines/shell.ts';
 
 const SILENCE_SECONDS = 30;
 const BEAT_MS = 3000;

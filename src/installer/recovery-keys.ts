@@ -1,15 +1,15 @@
 /** The recovery keys on the user's computer. No machine of a cluster keeps such a key. */
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { syncPath } from '../../system/sync.js';
-import { parseRecoveryKeys } from '../backups/keys.js';
-import { clusterDigest } from '../client/access/fetch-ca.js';
-import { createRecoveryKey } from '../manager/keys/recovery-key.js';
-import { randomString, systemRandom } from '../shared/random.js';
-import { readTextFile } from '../shared/text-file.js';
-import { requireUserDirectory } from '../shared/user-directories.js';
-import { UsageError } from '../terminal/exit.js';
-import { createTokenFile } from '../terminal/token-file.js';
+import { syncPath } from '../../system/sync.ts';
+import { parseRecoveryKeys } from '../backups/keys.ts';
+import { clusterDigest } from '../client/access/fetch-ca.ts';
+import { createRecoveryKey } from '../manager/keys/recovery-key.ts';
+import { randomString, systemRandom } from '../shared/random.ts';
+import { readTextFile } from '../shared/text-file.ts';
+import { requireUserDirectory } from '../shared/user-directories.ts';
+import { UsageError } from '../terminal/exit.ts';
+import { createTokenFile } from '../terminal/token-file.ts';
 
 export const getKeyFolder = (): string => join(requireUserDirectory('config'), 'recovery-keys');
 

@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { createGunzip, createGzip } from 'node:zlib';
-import { type Header, readEntries } from '../shared/tar.js';
-import { invalidConfig } from '../terminal/exit.js';
-import { print } from '../terminal/output.js';
-import { getCached, hashFile } from './cache.js';
-import type { Architecture } from './cluster-file.js';
-import { InstallError } from './errors.js';
+import { type Header, readEntries } from '../shared/tar.ts';
+import { invalidConfig } from '../terminal/exit.ts';
+import { print } from '../terminal/output.ts';
+import { getCached, hashFile } from './cache.ts';
+import type { Architecture } from './cluster-file.ts';
+import { InstallError } from './errors.ts';
 
 export interface NodeDownload {
   readonly baseUrl: string;

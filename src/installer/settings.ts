@@ -1,7 +1,7 @@
 /** The files that a machine gets from cluster.yaml. The same input always gives the same text. */
 
 import { BlockList, isIPv6 } from 'node:net';
-import type { Machine, SettingValue } from './cluster-file.js';
+import type { Machine, SettingValue } from './cluster-file.ts';
 import {
   API_PORT,
   CURRENT,
@@ -15,9 +15,9 @@ import {
   runsManager,
   runsWorker,
   STARTED,
-} from './layout.js';
-import { formatHasData } from './machines/inspect.js';
-import type { MachineFacts } from './plan/facts.js';
+} from './layout.ts';
+import { formatHasData } from './machines/inspect.ts';
+import type { MachineFacts } from './plan/facts.ts';
 
 const HEADER = '# Written by quorate cluster. Change cluster.yaml instead of this file.\n';
 

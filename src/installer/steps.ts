@@ -9,24 +9,24 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import pLimit from 'p-limit';
-import { clusterDigest } from '../client/access/fetch-ca.js';
-import { saveBackup } from '../manager/backups/file.js';
-import { MAX_VOTERS } from '../manager/membership/reconcile.js';
-import { SECRET_LENGTH } from '../protocol/token.js';
-import { systemClock } from '../shared/clock.js';
-import { randomString, systemRandom } from '../shared/random.js';
-import { requireUserDirectory } from '../shared/user-directories.js';
-import { print } from '../terminal/output.js';
-import { type ClusterApi, ignore } from './api.js';
-import type { Restore } from './backups/restore.js';
-import type { ClusterFile } from './cluster-file.js';
-import { InstallError, refuseIfAny } from './errors.js';
-import { JOIN_ROLES, runsManager, runsWorker } from './layout.js';
-import type { ClusterLock } from './lock.js';
-import { report, waitFor, waitForUnit } from './machines/health.js';
-import type { Host } from './machines/host.js';
-import { planProbes, probePorts } from './machines/ports.js';
-import { awaitReboot, runPrepare } from './machines/prepare.js';
+import { clusterDigest } from '../client/access/fetch-ca.ts';
+import { saveBackup } from '../manager/backups/file.ts';
+import { MAX_VOTERS } from '../manager/membership/reconcile.ts';
+import { SECRET_LENGTH } from '../protocol/token.ts';
+import { systemClock } from '../shared/clock.ts';
+import { randomString, systemRandom } from '../shared/random.ts';
+import { requireUserDirectory } from '../shared/user-directories.ts';
+import { print } from '../terminal/output.ts';
+import { type ClusterApi, ignore } from './api.ts';
+import type { Restore } from './backups/restore.ts';
+import type { ClusterFile } from './cluster-file.ts';
+import { InstallError, refuseIfAny } from './errors.ts';
+import { JOIN_ROLES, runsManager, runsWorker } from './layout.ts';
+import type { ClusterLock } from './lock.ts';
+import { report, waitFor, waitForUnit } from './machines/health.ts';
+import type { Host } from './machines/host.ts';
+import { planProbes, probePorts } from './machines/ports.ts';
+import { awaitReboot, runPrepare } from './machines/prepare.ts';
 import {
   awaitChange,
   beginChange,
@@ -38,7 +38,7 @@ import {
   packFor,
   settleAll,
   upload,
-} from './machines/provision.js';
+} from './machines/provision.ts';
 import {
   findManager,
   findNode,
@@ -50,10 +50,10 @@ import {
   type RestoreRecord,
   type Rollback,
   type UnitFacts,
-} from './plan/facts.js';
-import { listNames, type Plan, type Situation, type Start, type Step } from './plan/plan.js';
-import type { Release } from './release.js';
-import { hasMoved } from './settings.js';
+} from './plan/facts.ts';
+import { listNames, type Plan, type Situation, type Start, type Step } from './plan/plan.ts';
+import type { Release } from './release.ts';
+import { hasMoved } from './settings.ts';
 
 const JOIN_TOKEN_TTL = '10m';
 const MACHINES_AT_ONCE = 8;

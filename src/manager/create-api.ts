@@ -1,34 +1,34 @@
 /** The second stage of a manager's start: the API around a running replica, without any port. */
 
-import { createHttpTransport } from '../client/transport/http-call.js';
-import type { MetricsPage } from '../metrics/page.js';
-import { readLastWriteAlert } from './alerts/damaged-write.js';
-import type { AlertSources } from './alerts/sources.js';
-import { Authorizer } from './api/access/authorizer.js';
-import type { CallContext } from './api/api.js';
-import { createHandlers } from './api/handlers/handlers.js';
-import { BodyBudget } from './api/http/body-budget.js';
-import { Replies } from './api/http/replies.js';
-import type { HttpStats } from './api/http/server.js';
-import { LocalServer, type LocalServerOptions } from './api/local.js';
-import { WorkerGateway } from './api/workers/gateway.js';
-import { createGatewaySource } from './api/workers/relay.js';
-import { WorkerRequests } from './api/workers/requests.js';
-import { scheduleBackups } from './backups/schedule.js';
-import { StoreBackups } from './backups/store-backups.js';
-import { startDiscovery } from './bootstrap/discovery.js';
-import { commitInitialAccess } from './bootstrap/initial-access.js';
-import { syncCas } from './bootstrap/keyring.js';
-import { newConsoleKey } from './keys/console-key.js';
-import type { ManagerContext } from './lifecycle.js';
-import type { MetricsSources } from './metrics/create-metrics.js';
-import { createNoticeFile } from './notify/leaderless.js';
-import { Notifier } from './notify/notifier.js';
-import { createHttpSend } from './notify/send.js';
-import type { Replica } from './replica/replica.js';
-import type { ManagerConfig } from './shared/config.js';
-import { ANONYMOUS } from './shared/roles.js';
-import type { ReplicaParts } from './start-replica.js';
+import { createHttpTransport } from '../client/transport/http-call.ts';
+import type { MetricsPage } from '../metrics/page.ts';
+import { readLastWriteAlert } from './alerts/damaged-write.ts';
+import type { AlertSources } from './alerts/sources.ts';
+import { Authorizer } from './api/access/authorizer.ts';
+import type { CallContext } from './api/api.ts';
+import { createHandlers } from './api/handlers/handlers.ts';
+import { BodyBudget } from './api/http/body-budget.ts';
+import { Replies } from './api/http/replies.ts';
+import type { HttpStats } from './api/http/server.ts';
+import { LocalServer, type LocalServerOptions } from './api/local.ts';
+import { WorkerGateway } from './api/workers/gateway.ts';
+import { createGatewaySource } from './api/workers/relay.ts';
+import { WorkerRequests } from './api/workers/requests.ts';
+import { scheduleBackups } from './backups/schedule.ts';
+import { StoreBackups } from './backups/store-backups.ts';
+import { startDiscovery } from './bootstrap/discovery.ts';
+import { commitInitialAccess } from './bootstrap/initial-access.ts';
+import { syncCas } from './bootstrap/keyring.ts';
+import { newConsoleKey } from './keys/console-key.ts';
+import type { ManagerContext } from './lifecycle.ts';
+import type { MetricsSources } from './metrics/create-metrics.ts';
+import { createNoticeFile } from './notify/leaderless.ts';
+import { Notifier } from './notify/notifier.ts';
+import { createHttpSend } from './notify/send.ts';
+import type { Replica } from './replica/replica.ts';
+import type { ManagerConfig } from './shared/config.ts';
+import { ANONYMOUS } from './shared/roles.ts';
+import type { ReplicaParts } from './start-replica.ts';
 
 export interface Api {
   /** What all servers of the API share. */
@@ -222,7 +222,7 @@ function reportLastWrite({ config, logger, clock }: ManagerContext, replica: Rep
 function loadMetricsOnDemand(sources: MetricsSources, replies: Replies): Api['metrics'] {
   let page: MetricsPage | null = null;
   return async () => {
-    const { createMetrics } = await import('./metrics/create-metrics.js');
+    const { createMetrics } = await import('./metrics/create-metrics.ts');
     if (page !== null) return page;
 
     page = createMetrics(sources);

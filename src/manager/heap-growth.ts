@@ -18,7 +18,7 @@
  */
 import { constants, PerformanceObserver } from 'node:perf_hooks';
 import v8 from 'node:v8';
-import { getOldSpaceBytes, getProcessFlags } from '../shared/heap-size.js';
+import { getOldSpaceBytes, getProcessFlags } from '../shared/heap-size.ts';
 
 const MEBI = 1 << 20;
 /** The old objects of a manager without tasks stay below this size. */

@@ -4,7 +4,7 @@
  */
 import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8';
 import vm from 'node:vm';
-import { atNextPeriod, type Clock, systemClock } from '../shared/clock.js';
+import { atNextPeriod, type Clock, systemClock } from '../shared/clock.ts';
 
 const CHECK_MS = 250;
 /** V8 would let garbage grow to three times the live objects, and buffers by 64 MiB. */

@@ -1,9 +1,9 @@
-import type { Clock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import type { Random } from '../shared/random.js';
-import type { Keyring } from './keys/keyring.js';
-import type { FatalCode } from './peers/handshake.js';
-import type { ManagerConfig } from './shared/config.js';
+import type { Clock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import type { Random } from '../shared/random.ts';
+import type { Keyring } from './keys/keyring.ts';
+import type { FatalCode } from './peers/handshake.ts';
+import type { ManagerConfig } from './shared/config.ts';
 
 /** What every stage of a manager's start gets. */
 export interface ManagerContext {

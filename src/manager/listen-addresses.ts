@@ -6,9 +6,9 @@
 import { lookup } from 'node:dns/promises';
 import { isIP } from 'node:net';
 import { hostname, networkInterfaces } from 'node:os';
-import type { Logger } from '../shared/logger.js';
-import { isLoopback } from './api/http/host-check.js';
-import type { ListenEndpoint, ManagerSettings } from './shared/config.js';
+import type { Logger } from '../shared/logger.ts';
+import { isLoopback } from './api/http/host-check.ts';
+import type { ListenEndpoint, ManagerSettings } from './shared/config.ts';
 
 const DEBIAN_OWN_ADDRESS = '127.0.1.1';
 

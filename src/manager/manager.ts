@@ -1,22 +1,22 @@
-import { openFailed } from '../../storage/directory.js';
-import { getSocketPath } from '../client/transport/unix-socket.js';
-import { residentBytes } from '../cluster/state/usage.js';
-import { bearer } from '../protocol/token.js';
-import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
-import { type Clock, systemClock } from '../shared/clock.js';
-import { type Logger, stderrLogger } from '../shared/logger.js';
-import { packageVersion } from '../shared/package.js';
-import { systemRandom } from '../shared/random.js';
-import { openLocalSocket } from './api/workers/local-socket.js';
-import { type Api, asManager, createApi } from './create-api.js';
-import { trimHeap } from './heap-trim.js';
-import type { Keyring } from './keys/keyring.js';
-import { Lifecycle, type ManagerContext } from './lifecycle.js';
-import type { Replica } from './replica/replica.js';
-import { importHttp, serveApi } from './serve-api.js';
-import type { ManagerConfig } from './shared/config.js';
-import { fitToMachine } from './sizing.js';
-import { type FirstStart, startReplica } from './start-replica.js';
+import { openFailed } from '../../storage/directory.ts';
+import { getSocketPath } from '../client/transport/unix-socket.ts';
+import { residentBytes } from '../cluster/state/usage.ts';
+import { bearer } from '../protocol/token.ts';
+import type { Socket, SocketEvents } from '../protocol/worker-messages.ts';
+import { type Clock, systemClock } from '../shared/clock.ts';
+import { type Logger, stderrLogger } from '../shared/logger.ts';
+import { packageVersion } from '../shared/package.ts';
+import { systemRandom } from '../shared/random.ts';
+import { openLocalSocket } from './api/workers/local-socket.ts';
+import { type Api, asManager, createApi } from './create-api.ts';
+import { trimHeap } from './heap-trim.ts';
+import type { Keyring } from './keys/keyring.ts';
+import { Lifecycle, type ManagerContext } from './lifecycle.ts';
+import type { Replica } from './replica/replica.ts';
+import { importHttp, serveApi } from './serve-api.ts';
+import type { ManagerConfig } from './shared/config.ts';
+import { fitToMachine } from './sizing.ts';
+import { type FirstStart, startReplica } from './start-replica.ts';
 
 export interface RunningManager extends Pick<Api, 'local' | 'metrics'> {
   /** Base URL of the API, with its actual port. */
@@ -76,7 +76,7 @@ export async function startManager(
     // Load these modules now. Once the manager takes part in elections, it must not block that
     // long.
     if (getSocketPath(config.at.api) === null)
-      await Promise.all([importHttp(), import('./metrics/create-metrics.js')]);
+      await Promise.all([importHttp(), import('./metrics/create-metrics.ts')]);
 
     const parts = await startReplica(context, first);
     const { replica } = parts;

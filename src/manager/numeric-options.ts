@@ -3,9 +3,9 @@
  * accepts: `leaseMs` takes a duration such as 6s, `maxTaskBytes` takes a number or a size such as
  * 1MiB, and `maxWorkers` takes a whole number.
  */
-import { parseDurationMs } from '../model/text/durations.js';
-import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
-import { parseBytes } from '../protocol/sizes.js';
+import { parseDurationMs } from '../model/text/durations.ts';
+import { type NamedFlags, nameOf } from '../protocol/flag-names.ts';
+import { parseBytes } from '../protocol/sizes.ts';
 import {
   ConfigError,
   DEFAULT_LIMITS,
@@ -14,7 +14,7 @@ import {
   type Limits,
   type Timing,
   toFlag,
-} from './shared/config.js';
+} from './shared/config.ts';
 
 type Bounds = readonly [minimum: number, maximum: number];
 type Flags = NamedFlags & { readonly [name: string]: unknown };

@@ -1,24 +1,24 @@
-import { PeerStore } from '../../storage/peer-book.js';
-import { type Clock, systemClock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import { packageVersion } from '../shared/package.js';
-import { systemRandom } from '../shared/random.js';
-import { requireOwner } from './bootstrap/directory-owner.js';
+import { PeerStore } from '../../storage/peer-book.ts';
+import { type Clock, systemClock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import { packageVersion } from '../shared/package.ts';
+import { systemRandom } from '../shared/random.ts';
+import { requireOwner } from './bootstrap/directory-owner.ts';
 import {
   enterCluster,
   readIntent,
   readJoinToken,
   removeIntent,
-} from './bootstrap/enter-cluster.js';
-import { openKeyring } from './bootstrap/keyring.js';
-import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
-import { widenListenAddresses } from './listen-addresses.js';
-import { type RunningManager, startManager } from './manager.js';
-import { hasJoined, parseAddressBook } from './membership/address-book.js';
-import { type ManagerOptions, parseManagerOptions } from './options.js';
-import type { ManagerSettings } from './shared/config.js';
-import { releaseReserveForStartup } from './shared/reserve-file.js';
-import { withMemberName } from './stored-name.js';
+} from './bootstrap/enter-cluster.ts';
+import { openKeyring } from './bootstrap/keyring.ts';
+import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.ts';
+import { widenListenAddresses } from './listen-addresses.ts';
+import { type RunningManager, startManager } from './manager.ts';
+import { hasJoined, parseAddressBook } from './membership/address-book.ts';
+import { type ManagerOptions, parseManagerOptions } from './options.ts';
+import type { ManagerSettings } from './shared/config.ts';
+import { releaseReserveForStartup } from './shared/reserve-file.ts';
+import { withMemberName } from './stored-name.ts';
 
 export interface OpenOptions {
   /** Creates a logger for the manager with this name. */

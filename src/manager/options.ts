@@ -4,17 +4,17 @@
  */
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
-import { toSocketAddress } from '../client/transport/unix-socket.js';
-import type { Retention } from '../cluster/state/events/log.js';
-import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.js';
-import { isId } from '../model/ids.js';
-import { parseDurationMs } from '../model/text/durations.js';
-import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
-import { parseBytes } from '../protocol/sizes.js';
-import { parseEndpoint } from '../shared/endpoint.js';
-import { isLoopback } from './api/http/host-check.js';
-import { readPem } from './keys/pem-files.js';
-import { DAY_MS, MIB, parseNumber, parseTimingAndLimits, quote } from './numeric-options.js';
+import { toSocketAddress } from '../client/transport/unix-socket.ts';
+import type { Retention } from '../cluster/state/events/log.ts';
+import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.ts';
+import { isId } from '../model/ids.ts';
+import { parseDurationMs } from '../model/text/durations.ts';
+import { type NamedFlags, nameOf } from '../protocol/flag-names.ts';
+import { parseBytes } from '../protocol/sizes.ts';
+import { parseEndpoint } from '../shared/endpoint.ts';
+import { isLoopback } from './api/http/host-check.ts';
+import { readPem } from './keys/pem-files.ts';
+import { DAY_MS, MIB, parseNumber, parseTimingAndLimits, quote } from './numeric-options.ts';
 import {
   CONTROLLER_NAMES,
   ConfigError,
@@ -25,7 +25,7 @@ import {
   type Limits,
   type ManagerSettings,
   type Timing,
-} from './shared/config.js';
+} from './shared/config.ts';
 
 /** The flag for a duration has no unit in its name: `leaseMs` is set by `lease`. */
 type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;

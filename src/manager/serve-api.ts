@@ -1,26 +1,26 @@
 /** The last stage of a manager's start: the ports of the API. */
-import { getSocketPath } from '../client/transport/unix-socket.js';
-import type { Authorizer } from './api/access/authorizer.js';
-import { restrictToProxyPort } from './api/access/proxy-port.js';
-import { newestCaFingerprint } from './api/handlers/access/certificates.js';
-import type { Health } from './api/http/health-and-metrics.js';
-import { HostCheck } from './api/http/host-check.js';
-import { serveOnDemand } from './api/http/lazy-server.js';
-import type { HttpServer } from './api/http/server.js';
-import type { Api } from './create-api.js';
-import type { Lifecycle, ManagerContext } from './lifecycle.js';
-import { Readiness } from './replica/readiness.js';
-import type { Replica } from './replica/replica.js';
-import type { Endpoint } from './shared/config.js';
-import { listenError } from './shared/listen-error.js';
-import { createApiUsers } from './shared/local-users.js';
+import { getSocketPath } from '../client/transport/unix-socket.ts';
+import type { Authorizer } from './api/access/authorizer.ts';
+import { restrictToProxyPort } from './api/access/proxy-port.ts';
+import { newestCaFingerprint } from './api/handlers/access/certificates.ts';
+import type { Health } from './api/http/health-and-metrics.ts';
+import { HostCheck } from './api/http/host-check.ts';
+import { serveOnDemand } from './api/http/lazy-server.ts';
+import type { HttpServer } from './api/http/server.ts';
+import type { Api } from './create-api.ts';
+import type { Lifecycle, ManagerContext } from './lifecycle.ts';
+import { Readiness } from './replica/readiness.ts';
+import type { Replica } from './replica/replica.ts';
+import type { Endpoint } from './shared/config.ts';
+import { listenError } from './shared/listen-error.ts';
+import { createApiUsers } from './shared/local-users.ts';
 
 /** Creates the server of the API or, with `proxyPort`, the server for proxies that end TLS. */
 type HttpLoader = (proxyPort?: Endpoint) => Promise<HttpServer>;
 
 /** An agent without a port loads this code only when a command connects to its socket. */
 export const importHttp = () =>
-  Promise.all([import('./api/http/server.js'), import('./api/workers/websocket.js')]);
+  Promise.all([import('./api/http/server.ts'), import('./api/workers/websocket.ts')]);
 
 /** Resolves with the base URL of the API, with its actual port. Rejects with ListenError. */
 export async function serveApi(

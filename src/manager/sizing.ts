@@ -1,13 +1,13 @@
 import { totalmem } from 'node:os';
-import { getDiskSize } from '../../storage/write-buffer.js';
-import { readFileLimits } from '../../system/file-limits.js';
-import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.js';
-import { stateBytes } from '../cluster/state/usage.js';
-import { getOldSpaceBytes } from '../shared/heap-size.js';
-import type { Logger } from '../shared/logger.js';
-import type { OnLoadProgress } from './replica/load-state.js';
-import type { ManagerConfig } from './shared/config.js';
-import { adviseHeap, computeHeapCapacity, formatMiB } from './shared/heap-capacity.js';
+import { getDiskSize } from '../../storage/write-buffer.ts';
+import { readFileLimits } from '../../system/file-limits.ts';
+import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.ts';
+import { stateBytes } from '../cluster/state/usage.ts';
+import { getOldSpaceBytes } from '../shared/heap-size.ts';
+import type { Logger } from '../shared/logger.ts';
+import type { OnLoadProgress } from './replica/load-state.ts';
+import type { ManagerConfig } from './shared/config.ts';
+import { adviseHeap, computeHeapCapacity, formatMiB } from './shared/heap-capacity.ts';
 
 /** The open files that are kept for the database, the peer port and Node.js itself. */
 const RESERVED_FILES = 256;

@@ -1,32 +1,32 @@
 /** The first stage of a manager's start: the data directory, the peer port and the replica. */
 
 import { v4 } from 'uuid';
-import type { Configuration } from '../../raft/entry.js';
-import type { ServerId } from '../../raft/ids.js';
-import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.js';
-import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
-import { listRetired } from '../../storage/directory.js';
-import { type LevelStorage, openLevelStorage } from '../../storage/level-storage.js';
-import { PeerStore, recordBoot } from '../../storage/peer-book.js';
-import { PAYLOAD_RANGE } from '../cluster/codec/records.js';
-import { FinishedPreload } from '../cluster/state/restore.js';
-import { backlogBytes } from '../cluster/state/usage.js';
-import { randomString, uuidBytes } from '../shared/random.js';
-import type { ClusterIdentity } from './bootstrap/bootstrapper.js';
-import { type ManagerContext, RetiredError } from './lifecycle.js';
-import { hasJoined, parseAddressBook } from './membership/address-book.js';
-import { type KnownBook, Members } from './membership/known-managers.js';
-import { explainRemoval, HOW_TO_REJOIN } from './peers/check-peer.js';
-import { nextBoot } from './peers/copied-disks.js';
-import { createTcpTransport, type TcpTransport } from './peers/peers.js';
-import { Replica } from './replica/replica.js';
-import type { ManagerConfig } from './shared/config.js';
-import { getDiskLevel, isAtLeast } from './shared/disk-space.js';
-import { DiskWatch } from './shared/disk-watch.js';
-import { runEraser } from './shared/eraser.js';
-import { isHostUnavailable, listenError } from './shared/listen-error.js';
-import { createPeerUsers } from './shared/local-users.js';
-import { warnOfSmallHeap } from './sizing.js';
+import type { Configuration } from '../../raft/entry.ts';
+import type { ServerId } from '../../raft/ids.ts';
+import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.ts';
+import { DEFAULT_OPTIONS } from '../../raft/raft-types.ts';
+import { listRetired } from '../../storage/directory.ts';
+import { type LevelStorage, openLevelStorage } from '../../storage/level-storage.ts';
+import { PeerStore, recordBoot } from '../../storage/peer-book.ts';
+import { PAYLOAD_RANGE } from '../cluster/codec/records.ts';
+import { FinishedPreload } from '../cluster/state/restore.ts';
+import { backlogBytes } from '../cluster/state/usage.ts';
+import { randomString, uuidBytes } from '../shared/random.ts';
+import type { ClusterIdentity } from './bootstrap/bootstrapper.ts';
+import { type ManagerContext, RetiredError } from './lifecycle.ts';
+import { hasJoined, parseAddressBook } from './membership/address-book.ts';
+import { type KnownBook, Members } from './membership/known-managers.ts';
+import { explainRemoval, HOW_TO_REJOIN } from './peers/check-peer.ts';
+import { nextBoot } from './peers/copied-disks.ts';
+import { createTcpTransport, type TcpTransport } from './peers/peers.ts';
+import { Replica } from './replica/replica.ts';
+import type { ManagerConfig } from './shared/config.ts';
+import { getDiskLevel, isAtLeast } from './shared/disk-space.ts';
+import { DiskWatch } from './shared/disk-watch.ts';
+import { runEraser } from './shared/eraser.ts';
+import { isHostUnavailable, listenError } from './shared/listen-error.ts';
+import { createPeerUsers } from './shared/local-users.ts';
+import { warnOfSmallHeap } from './sizing.ts';
 
 /** A disk's new membership in its cluster (bootstrap/). */
 export type FirstStart = Pick<ClusterIdentity, 'bootstrap' | 'known'>;

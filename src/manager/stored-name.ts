@@ -1,7 +1,7 @@
-import { PeerStore } from '../../storage/peer-book.js';
-import { readIdentity } from '../../storage/read-identity.js';
-import { findManager, parseAddressBook } from './membership/address-book.js';
-import type { ManagerOptions } from './options.js';
+import { PeerStore } from '../../storage/peer-book.ts';
+import { readIdentity } from '../../storage/read-identity.ts';
+import { findManager, parseAddressBook } from './membership/address-book.ts';
+import type { ManagerOptions } from './options.ts';
 
 /**
  * Adds the name that is stored on the manager's disk, if any. The default name is the host name,

@@ -1,4 +1,4 @@
-import { MAX_HANDLERS, NamedSeries } from './named-series.js';
+import { MAX_HANDLERS, NamedSeries } from './named-series.ts';
 
 type Counts<Outcome extends string> = { [Each in Outcome]: number };
 

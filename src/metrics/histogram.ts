@@ -1,4 +1,4 @@
-import { NamedSeries } from './named-series.js';
+import { NamedSeries } from './named-series.ts';
 
 /** The buckets for how long a task waits or runs, in seconds. */
 export const TASK_BUCKETS = [0.01, 0.1, 0.5, 2, 10, 60, 300, 1800, 7200, 43_200];

@@ -1,5 +1,5 @@
 import { Counter, collectDefaultMetrics, Gauge, type Metric, Registry } from 'prom-client';
-import type { Histogram } from './histogram.js';
+import type { Histogram } from './histogram.ts';
 
 export type Sample = readonly [labels: { readonly [name: string]: string }, value: number];
 /** Reads a metric without or with labels. An empty list exports no sample. */

@@ -1,4 +1,4 @@
-import { ALERT_KINDS, type AlertCode } from './alert-kinds.js';
+import { ALERT_KINDS, type AlertCode } from './alert-kinds.ts';
 
 export type { AlertCode };
 

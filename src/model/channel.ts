@@ -1,8 +1,8 @@
 /* The channels to which the managers send notifications (docs/operations/notifications.md). */
-import { type Alert, type DetailedAlert, isSentByDefault } from './alert.js';
-import { type AlertCode, isKnownAlertCode } from './alert-kinds.js';
-import type { Revision } from './ids.js';
-import type { ClusterTime, WallTime } from './time.js';
+import { type Alert, type DetailedAlert, isSentByDefault } from './alert.ts';
+import { type AlertCode, isKnownAlertCode } from './alert-kinds.ts';
+import type { Revision } from './ids.ts';
+import type { ClusterTime, WallTime } from './time.ts';
 
 export const CHANNEL_FORMATS = ['slack', 'discord', 'ntfy', 'alertmanager', 'heartbeat'] as const;
 /**

@@ -3,33 +3,33 @@
  * (`Command`), and the responses to them (`Outcome`). src/cluster/commands carries them out.
  */
 
-import type { CertificateAuthority, Login, Token, WorkerCredential } from './access/credentials.js';
-import type { Restrictions } from './access/permissions.js';
-import type { FileOrigin, OwnedKind } from './application.js';
-import type { StoreAddress, StoredBackup, StoreSettings } from './backups/store.js';
-import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.js';
-import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
-import type { DeploymentCommand } from './deployment.js';
-import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
-import type { NodeSpec } from './node.js';
-import type { QueuePatch } from './queue.js';
-import type { Call } from './repeated-call.js';
-import type { ScheduledRun, ScheduleSpec } from './schedule.js';
+import type { CertificateAuthority, Login, Token, WorkerCredential } from './access/credentials.ts';
+import type { Restrictions } from './access/permissions.ts';
+import type { FileOrigin, OwnedKind } from './application.ts';
+import type { StoreAddress, StoredBackup, StoreSettings } from './backups/store.ts';
+import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.ts';
+import type { Channel, ChannelSettings, ChannelTarget } from './channel.ts';
+import type { DeploymentCommand } from './deployment.ts';
+import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.ts';
+import type { NodeSpec } from './node.ts';
+import type { QueuePatch } from './queue.ts';
+import type { Call } from './repeated-call.ts';
+import type { ScheduledRun, ScheduleSpec } from './schedule.ts';
 import type {
   InstanceStatus,
   InstanceTemplate,
   ServiceChange,
   ServiceSettings,
-} from './service.js';
-import type { ManagersUse } from './services/managers-variable.js';
-import type { ClusterSettings } from './settings.js';
-import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './steps/history.js';
-import type { AttemptResult, FullSpec, Progress, TaskState, TaskTemplate } from './task.js';
-import type { RetryHints } from './tasks/attempts.js';
-import type { SerializedValue } from './tasks/payload.js';
-import type { ClusterTime, WallTime } from './time.js';
-import type { ClusterVersion } from './versions.js';
-import type { VolumeRef } from './volume.js';
+} from './service.ts';
+import type { ManagersUse } from './services/managers-variable.ts';
+import type { ClusterSettings } from './settings.ts';
+import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './steps/history.ts';
+import type { AttemptResult, FullSpec, Progress, TaskState, TaskTemplate } from './task.ts';
+import type { RetryHints } from './tasks/attempts.ts';
+import type { SerializedValue } from './tasks/payload.ts';
+import type { ClusterTime, WallTime } from './time.ts';
+import type { ClusterVersion } from './versions.ts';
+import type { VolumeRef } from './volume.ts';
 
 /**
  * A change to the cluster, as it is written to the log. Each log entry holds one CommandBatch.

@@ -6,7 +6,7 @@
  * time runs on, and the leader *corrects* the date by lowering `aheadMs` by an hour.
  */
 
-import type { ClusterTime, WallTime } from './time.js';
+import type { ClusterTime, WallTime } from './time.ts';
 
 /** The cluster's time from one start of the whole cluster to the next. */
 export interface ClockSegment {

@@ -88,10 +88,10 @@
  *     under way ends on its own. The next `apply` is a deployment, which you can roll back.
  */
 
-import type { NodeId, Revision, ScheduleId } from './ids.js';
-import type { ScheduleSpec } from './schedule.js';
-import type { RolloutFailure, ServiceVersion } from './service.js';
-import type { ClusterTime } from './time.js';
+import type { NodeId, Revision, ScheduleId } from './ids.ts';
+import type { ScheduleSpec } from './schedule.ts';
+import type { RolloutFailure, ServiceVersion } from './service.ts';
+import type { ClusterTime } from './time.ts';
 
 export const DEPLOYMENT_STATES = [
   'progressing',

@@ -3,11 +3,11 @@
  * in `task.cancelled`. Its *action* says what has caused that, such as the command `cancel`.
  */
 
-import { ROLES } from './access/credentials.js';
-import type { Command } from './command.js';
-import { DEPLOYMENT_STATES } from './deployment.js';
-import { HEALTH_STATES, ROLLOUT_STATES } from './service.js';
-import { TASK_STATES } from './task.js';
+import { ROLES } from './access/credentials.ts';
+import type { Command } from './command.ts';
+import { DEPLOYMENT_STATES } from './deployment.ts';
+import { HEALTH_STATES, ROLLOUT_STATES } from './service.ts';
+import { TASK_STATES } from './task.ts';
 
 const TASK_EVENTS = [...TASK_STATES, 'changed', 'removed'] as const;
 

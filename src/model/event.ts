@@ -1,8 +1,8 @@
 /* The entries of the event log, which clients can follow and `quorate audit` shows. */
 
-import type { Revision } from './ids.js';
-import type { TaskState } from './task.js';
-import type { ClusterTime } from './time.js';
+import type { Revision } from './ids.ts';
+import type { TaskState } from './task.ts';
+import type { ClusterTime } from './time.ts';
 
 /** Who did what to which entity. Never holds inputs, outputs or values of `env`. */
 export interface Event {

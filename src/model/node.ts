@@ -3,11 +3,11 @@
  * declared (NODE_SPEC), and what the cluster has observed, such as how often tasks fail there.
  */
 
-import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
-import type { NodeCrashes } from './nodes/crashes.js';
-import type { Values } from './options/option.js';
-import type { TASK_ROWS } from './options/task.js';
-import type { ClusterTime, WallTime } from './time.js';
+import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.ts';
+import type { NodeCrashes } from './nodes/crashes.ts';
+import type { Values } from './options/option.ts';
+import type { TASK_ROWS } from './options/task.ts';
+import type { ClusterTime, WallTime } from './time.ts';
 
 type Resources = Values<typeof TASK_ROWS>['resources'];
 

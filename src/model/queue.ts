@@ -4,10 +4,10 @@
  * tasks run at once, and how many start in a period (rate-limit.ts).
  */
 
-import type { TaskId } from './ids.js';
-import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
-import type { TaskKind } from './tasks/kind.js';
-import type { ClusterTime } from './time.js';
+import type { TaskId } from './ids.ts';
+import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.ts';
+import type { TaskKind } from './tasks/kind.ts';
+import type { ClusterTime } from './time.ts';
 
 /** The queue of programs and containers that do not specify a queue. */
 export const DEFAULT_QUEUE = 'default';

@@ -8,8 +8,8 @@
  * even under another leader, the command succeeds without changing anything.
  */
 
-import type { Revision, TaskId } from './ids.js';
-import type { ClusterTime } from './time.js';
+import type { Revision, TaskId } from './ids.ts';
+import type { ClusterTime } from './time.ts';
 
 /** What a file has done to one of its parts. The fields that differ are too large to be kept. */
 export interface AppliedChange {

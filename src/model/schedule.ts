@@ -4,11 +4,11 @@
  * Missed runs can be *caught up* afterwards.
  */
 
-import { type ClockSegment, toWallTime } from './dates.js';
-import type { Revision, ScheduleId, TaskId } from './ids.js';
-import type { FullSpec, Task } from './task.js';
-import { createSpec, optionsOf, withOptions } from './tasks/spec.js';
-import type { ClusterTime, WallTime } from './time.js';
+import { type ClockSegment, toWallTime } from './dates.ts';
+import type { Revision, ScheduleId, TaskId } from './ids.ts';
+import type { FullSpec, Task } from './task.ts';
+import { createSpec, optionsOf, withOptions } from './tasks/spec.ts';
+import type { ClusterTime, WallTime } from './time.ts';
 
 /** When tasks come due. Times are milliseconds since 1970. */
 export type Trigger =

@@ -15,8 +15,8 @@
  * The value of a secret appears only in its record, in the command that set it, and in assignments.
  */
 
-import { shell } from './text/shell.js';
-import type { ClusterTime } from './time.js';
+import { shell } from './text/shell.ts';
+import type { ClusterTime } from './time.ts';
 
 /** A name cannot end in `.url`, because `${secrets.NAME.url}` means the URL-encoded value. */
 export const APPLICATION_SECRET_PATTERN = '^(?!.*\\.url$)[A-Za-z0-9_][A-Za-z0-9._-]{0,89}$';

@@ -13,21 +13,21 @@
  * which only one instance at a time may write.
  */
 
-import type { FileOrigin } from './application.js';
-import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } from './ids.js';
-import { SERVICE_ROWS } from './options/service.js';
-import type { SecretPins } from './secret.js';
-import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './services/addresses.js';
-import type { ManagersUse } from './services/managers-variable.js';
-import type { Probation } from './services/probation.js';
-import type { ReplicaPlaces } from './services/replica-places.js';
-import type { RolloutGate } from './services/rollout-gate.js';
-import type { RouteClaim, ServiceRoute } from './services/route.js';
-import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './task.js';
-import { withOptions } from './tasks/spec.js';
-import type { ClusterTime } from './time.js';
-import { isSoleWriter, volumesOf } from './volume.js';
-import { fromTemplate } from './workflow.js';
+import type { FileOrigin } from './application.ts';
+import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } from './ids.ts';
+import { SERVICE_ROWS } from './options/service.ts';
+import type { SecretPins } from './secret.ts';
+import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './services/addresses.ts';
+import type { ManagersUse } from './services/managers-variable.ts';
+import type { Probation } from './services/probation.ts';
+import type { ReplicaPlaces } from './services/replica-places.ts';
+import type { RolloutGate } from './services/rollout-gate.ts';
+import type { RouteClaim, ServiceRoute } from './services/route.ts';
+import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './task.ts';
+import { withOptions } from './tasks/spec.ts';
+import type { ClusterTime } from './time.ts';
+import { isSoleWriter, volumesOf } from './volume.ts';
+import { fromTemplate } from './workflow.ts';
 
 export const MAX_SERVICES = 1000;
 /**

@@ -16,16 +16,16 @@
  * table lacks, as in `{ ...NEW_ATTEMPT, other }`, because that takes V8 three microseconds.
  */
 
-import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
-import { defaultsOf, having, type Values } from './options/option.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
-import { TASK_ROWS, WORKER_ROWS } from './options/task.js';
-import type { HistoryHeader, Suspension } from './steps/stored-history.js';
-import type { TaskKind } from './tasks/kind.js';
-import type { SerializedValue, StoredValue } from './tasks/payload.js';
-import type { Preemption } from './tasks/preemption.js';
-import type { PrefetchState } from './tasks/prefetch.js';
-import type { ClusterTime } from './time.js';
+import type { Epoch, NodeId, Revision, TaskId } from './ids.ts';
+import { defaultsOf, having, type Values } from './options/option.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.ts';
+import { TASK_ROWS, WORKER_ROWS } from './options/task.ts';
+import type { HistoryHeader, Suspension } from './steps/stored-history.ts';
+import type { TaskKind } from './tasks/kind.ts';
+import type { SerializedValue, StoredValue } from './tasks/payload.ts';
+import type { Preemption } from './tasks/preemption.ts';
+import type { PrefetchState } from './tasks/prefetch.ts';
+import type { ClusterTime } from './time.ts';
 
 export type Json =
   null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };

@@ -3,12 +3,12 @@
  * keeps the old behaviour until all managers know the new version, and the leader raises it.
  */
 
-import type { NodeSpec } from './node.js';
-import { versionsOf } from './options/option.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
-import { TASK_ROWS } from './options/task.js';
-import type { AttemptResult } from './task.js';
-import type { ClusterTime } from './time.js';
+import type { NodeSpec } from './node.ts';
+import { versionsOf } from './options/option.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.ts';
+import { TASK_ROWS } from './options/task.ts';
+import type { AttemptResult } from './task.ts';
+import type { ClusterTime } from './time.ts';
 
 /**
  * The cluster version limits what may be written to the log and the records. It is part of the

@@ -4,10 +4,10 @@
  * the cluster compares them with its own records.
  */
 
-import { toLocalName } from './application.js';
-import type { NodeId } from './ids.js';
-import { NO_VOLUMES, type TaskSpecOptions } from './task.js';
-import type { ClusterTime } from './time.js';
+import { toLocalName } from './application.ts';
+import type { NodeId } from './ids.ts';
+import { NO_VOLUMES, type TaskSpecOptions } from './task.ts';
+import type { ClusterTime } from './time.ts';
 
 export const MAX_VOLUMES = 1000;
 export const VOLUME_ID_PATTERN = '^[0-9a-z-]{1,64}$';

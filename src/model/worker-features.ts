@@ -5,12 +5,12 @@
  * third party's, and gets no task that depends on the other fields.
  */
 
-import type { NodeSpec } from './node.js';
-import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
-import { isSecretId } from './secret.js';
-import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './task.js';
-import { isOlderRelease } from './util/compare-releases.js';
-import { findRelease, OLDEST_PEER_VERSION, RULES, VERSIONS } from './versions.js';
+import type { NodeSpec } from './node.ts';
+import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.ts';
+import { isSecretId } from './secret.ts';
+import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './task.ts';
+import { isOlderRelease } from './util/compare-releases.ts';
+import { findRelease, OLDEST_PEER_VERSION, RULES, VERSIONS } from './versions.ts';
 
 const MARK_PREFIX = 'release-';
 const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);

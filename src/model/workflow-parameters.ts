@@ -4,8 +4,8 @@
  * (docs/reference/service-fields.md#references).
  */
 
-import type { Matrix, ParameterValues } from './task.js';
-import { stringifyJson } from './util/json-numbers.js';
+import type { Matrix, ParameterValues } from './task.ts';
+import { stringifyJson } from './util/json-numbers.ts';
 
 export const PARAMETER_PATTERN = '^[A-Za-z][A-Za-z0-9_]{0,63}$';
 

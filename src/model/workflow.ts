@@ -7,8 +7,8 @@
  * that changes after the submit. A dependency has a *condition*, `on`, such as `succeeded`.
  */
 
-import type { TaskId } from './ids.js';
-import type { AbortedStepsChoice } from './steps/history.js';
+import type { TaskId } from './ids.ts';
+import type { AbortedStepsChoice } from './steps/history.ts';
 import {
   type ArrayRange,
   type Condition,
@@ -23,9 +23,9 @@ import {
   type TaskState,
   type TaskTemplate,
   type WorkflowSpec,
-} from './task.js';
-import { createSpec, withOptions } from './tasks/spec.js';
-import type { ClusterTime } from './time.js';
+} from './task.ts';
+import { createSpec, withOptions } from './tasks/spec.ts';
+import type { ClusterTime } from './time.ts';
 
 export const MAX_WORKFLOW_TASKS = 20_000;
 export const MAX_WORKFLOW_EDGES = 100_000;

@@ -10,12 +10,12 @@ import {
   SpanStatusCode,
   trace,
 } from '@opentelemetry/api';
-import type { ClientMiddleware } from '../client/quorate-client.js';
-import type { StoppedError } from '../worker/executors/errors.js';
-import { peekReason } from '../worker/executors/handler/abort.js';
-import { FOLLOWS_RUN, type Middleware } from '../worker/executors/handler/middleware.js';
-import type { HandlerContext } from '../worker/index.js';
-import { findRun, TracedRun } from './traced-run.js';
+import type { ClientMiddleware } from '../client/quorate-client.ts';
+import type { StoppedError } from '../worker/executors/errors.ts';
+import { peekReason } from '../worker/executors/handler/abort.ts';
+import { FOLLOWS_RUN, type Middleware } from '../worker/executors/handler/middleware.ts';
+import type { HandlerContext } from '../worker/index.ts';
+import { findRun, TracedRun } from './traced-run.ts';
 
 /**
  * Returns client middleware that creates a producer span for each task, and puts the span's context

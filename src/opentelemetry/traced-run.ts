@@ -8,10 +8,10 @@
  * then tied to its attempt, and is replayed after its next wait.
  */
 import { type Context, context, type Span } from '@opentelemetry/api';
-import { ATTEMPT } from '../worker/executors/handler/current-attempt.js';
-import type { RunFollower } from '../worker/executors/handler/middleware.js';
-import type { HandlerRun } from '../worker/executors/handler/run.js';
-import type { HandlerContext } from '../worker/index.js';
+import { ATTEMPT } from '../worker/executors/handler/current-attempt.ts';
+import type { RunFollower } from '../worker/executors/handler/middleware.ts';
+import type { HandlerRun } from '../worker/executors/handler/run.ts';
+import type { HandlerContext } from '../worker/index.ts';
 
 /** A test may call a handler with a context of its own, and an older `quorate` keeps no runs. */
 export const findRun = (

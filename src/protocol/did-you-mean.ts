@@ -1,5 +1,5 @@
 import { distance as editDistance } from 'fastest-levenshtein';
-import { findOurName } from './field-synonyms.js';
+import { findOurName } from './field-synonyms.ts';
 
 /** Returns the most similar known word, or null if none is close. Ignores case and separators. */
 export function nearest(word: string, known: readonly string[]): string | null {

@@ -1,4 +1,4 @@
-import { shareAcrossCopies } from '../model/util/instanceof.js';
+import { shareAcrossCopies } from '../model/util/instanceof.ts';
 
 /** The stable error codes (RFC 9457). docs/reference/errors.md explains each. */
 export const API_ERRORS = {

@@ -1,4 +1,4 @@
-import type { AuditEvent } from './schemas/events.js';
+import type { AuditEvent } from './schemas/events.ts';
 
 /** The lines of GET /v1/events. This file has no schemas, so that clients need not load them. */
 

@@ -4,9 +4,9 @@
  * gets, the types of its input and result, and the check of its input against a schema.
  */
 
-import type { TaskState } from '../model/task.js';
-import { shareAcrossCopies } from '../model/util/instanceof.js';
-import type { TaskRequest } from './schemas/tasks.js';
+import type { TaskState } from '../model/task.ts';
+import { shareAcrossCopies } from '../model/util/instanceof.ts';
+import type { TaskRequest } from './schemas/tasks.ts';
 
 /** How a dependency has ended. */
 export interface DependencyResult<Value = unknown> {

@@ -5,8 +5,8 @@
  * repeat whose first try has taken effect (model/repeated-call.ts). Both headers are optional.
  */
 
-import { QuorateError } from './errors.js';
-import { isWrite, type RouteName, routes } from './routes.js';
+import { QuorateError } from './errors.ts';
+import { isWrite, type RouteName, routes } from './routes.ts';
 
 /** The Raft term in which the write may be carried out. */
 export const TERM_HEADER = 'x-quorate-term';

@@ -2,9 +2,9 @@
  * Calls of the API within one process, or on a submit socket (submit-socket.ts). Bodies and
  * responses are JSON text, as over HTTP.
  */
-import type { Problem } from './errors.js';
-import type { WriteStamp } from './late-write-headers.js';
-import type { RouteName } from './routes.js';
+import type { Problem } from './errors.ts';
+import type { WriteStamp } from './late-write-headers.ts';
+import type { RouteName } from './routes.ts';
 
 export interface LocalCall {
   readonly type: 'call';

@@ -1,34 +1,34 @@
 /** Generates the OpenAPI document from the routes and their schemas. */
 
 import type { TSchema } from 'typebox';
-import { INTERNAL, PREVIEW, PREVIEW_NOTICE } from '../model/stability.js';
-import * as backups from './backups/store-schemas.js';
-import { problem } from './errors.js';
-import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
-import { CALL_HEADER, CALL_PATTERN, TERM_HEADER, takesStamp } from './late-write-headers.js';
-import type { Route } from './routes/route.js';
-import { isPreviewRoute, RESOURCES, type RouteName, routes } from './routes.js';
-import * as access from './schemas/access.js';
-import * as alerts from './schemas/alerts.js';
-import * as channels from './schemas/channels.js';
-import * as cluster from './schemas/cluster.js';
-import * as common from './schemas/common.js';
-import * as deployments from './schemas/deployments.js';
-import * as event from './schemas/events.js';
-import * as log from './schemas/logs.js';
-import * as manager from './schemas/managers.js';
-import * as stream from './schemas/ndjson-lines.js';
-import * as node from './schemas/nodes.js';
-import * as overview from './schemas/overview.js';
-import * as queue from './schemas/queues.js';
-import * as runs from './schemas/run.js';
-import * as schedule from './schemas/schedules.js';
-import * as secrets from './schemas/secrets.js';
-import * as taskStreams from './schemas/task-streams.js';
-import * as task from './schemas/tasks.js';
-import * as usage from './schemas/usage.js';
-import * as worker from './schemas/workers.js';
-import * as workflow from './schemas/workflows.js';
+import { INTERNAL, PREVIEW, PREVIEW_NOTICE } from '../model/stability.ts';
+import * as backups from './backups/store-schemas.ts';
+import { problem } from './errors.ts';
+import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.ts';
+import { CALL_HEADER, CALL_PATTERN, TERM_HEADER, takesStamp } from './late-write-headers.ts';
+import type { Route } from './routes/route.ts';
+import { isPreviewRoute, RESOURCES, type RouteName, routes } from './routes.ts';
+import * as access from './schemas/access.ts';
+import * as alerts from './schemas/alerts.ts';
+import * as channels from './schemas/channels.ts';
+import * as cluster from './schemas/cluster.ts';
+import * as common from './schemas/common.ts';
+import * as deployments from './schemas/deployments.ts';
+import * as event from './schemas/events.ts';
+import * as log from './schemas/logs.ts';
+import * as manager from './schemas/managers.ts';
+import * as stream from './schemas/ndjson-lines.ts';
+import * as node from './schemas/nodes.ts';
+import * as overview from './schemas/overview.ts';
+import * as queue from './schemas/queues.ts';
+import * as runs from './schemas/run.ts';
+import * as schedule from './schemas/schedules.ts';
+import * as secrets from './schemas/secrets.ts';
+import * as taskStreams from './schemas/task-streams.ts';
+import * as task from './schemas/tasks.ts';
+import * as usage from './schemas/usage.ts';
+import * as worker from './schemas/workers.ts';
+import * as workflow from './schemas/workflows.ts';
 
 /** Each export of these modules that ends in `Schema` becomes a named schema. */
 const EXPORTS = {

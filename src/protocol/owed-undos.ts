@@ -1,6 +1,6 @@
-import type { UndoState } from '../model/steps/undo.js';
-import { shell } from '../model/text/shell.js';
-import { QuorateError } from './errors.js';
+import type { UndoState } from '../model/steps/undo.ts';
+import { shell } from '../model/text/shell.ts';
+import { QuorateError } from './errors.ts';
 
 /**
  * A task whose undoing is outstanding is the only record that something is owed, such as a refund.

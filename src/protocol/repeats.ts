@@ -11,7 +11,7 @@
  * `DELETE /v1/backup-store`, `POST /v1/recovery-key`, `POST /v1/channels`, `POST /v1/mute`,
  * `POST /v1/backups`, `POST /v1/volumes/:id/backups`, `POST /v1/nodes`, `POST /v1/login`.
  */
-import type { ErrorCode } from './errors.js';
+import type { ErrorCode } from './errors.ts';
 
 /** After these errors another manager may serve the call, or the same manager a little later. */
 export const RETRYABLE_CODES: ReadonlySet<string> = new Set<ErrorCode>([

@@ -1,18 +1,18 @@
-import type { Rights } from '../model/access/permissions.js';
-import { accessRoutes } from './routes/access.js';
-import { backupRoutes } from './routes/backups.js';
-import { channelRoutes } from './routes/channels.js';
-import { clusterRoutes } from './routes/cluster.js';
-import { eventRoutes } from './routes/events.js';
-import { nodeRoutes } from './routes/nodes.js';
-import { queueRoutes } from './routes/queues.js';
-import { hasRoleOrGrant, type Route } from './routes/route.js';
-import { scheduleRoutes } from './routes/schedules.js';
-import { secretRoutes } from './routes/secrets.js';
-import { serviceRoutes } from './routes/services.js';
-import { taskRoutes } from './routes/tasks.js';
-import { volumeRoutes } from './routes/volumes.js';
-import { workflowRoutes } from './routes/workflows.js';
+import type { Rights } from '../model/access/permissions.ts';
+import { accessRoutes } from './routes/access.ts';
+import { backupRoutes } from './routes/backups.ts';
+import { channelRoutes } from './routes/channels.ts';
+import { clusterRoutes } from './routes/cluster.ts';
+import { eventRoutes } from './routes/events.ts';
+import { nodeRoutes } from './routes/nodes.ts';
+import { queueRoutes } from './routes/queues.ts';
+import { hasRoleOrGrant, type Route } from './routes/route.ts';
+import { scheduleRoutes } from './routes/schedules.ts';
+import { secretRoutes } from './routes/secrets.ts';
+import { serviceRoutes } from './routes/services.ts';
+import { taskRoutes } from './routes/tasks.ts';
+import { volumeRoutes } from './routes/volumes.ts';
+import { workflowRoutes } from './routes/workflows.ts';
 
 /** The routes of each resource, which is also their tag in OpenAPI. */
 export const RESOURCES = {

@@ -1,4 +1,4 @@
-import { ROLES, type Role } from '../model/access/credentials.js';
+import { ROLES, type Role } from '../model/access/credentials.ts';
 
 /**
  * The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and with TLS `_FINGERPRINT` or `_system`.

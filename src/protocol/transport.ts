@@ -1,9 +1,9 @@
-import type { Problem } from './errors.js';
-import type { EventLine } from './events.js';
-import type { RequestInput, ResponseOf } from './http.js';
-import type { WriteStamp } from './late-write-headers.js';
-import type { RouteName } from './routes.js';
-import type { AssignmentUpdate } from './schemas/workers.js';
+import type { Problem } from './errors.ts';
+import type { EventLine } from './events.ts';
+import type { RequestInput, ResponseOf } from './http.ts';
+import type { WriteStamp } from './late-write-headers.ts';
+import type { RouteName } from './routes.ts';
+import type { AssignmentUpdate } from './schemas/workers.ts';
 
 /** The manager did not respond. */
 export interface Unreachable {

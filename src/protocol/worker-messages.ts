@@ -1,10 +1,10 @@
-import type { ClusterRef } from './cluster-timeline.js';
-import type { Problem } from './errors.js';
-import type { RequestInput } from './http.js';
-import { listRoutesWith, type RouteWith } from './routes.js';
-import type { ExecRequest, ExecResponse } from './schemas/exec.js';
-import type { LogRequest, LogResponse } from './schemas/logs.js';
-import type { AssignmentUpdate } from './schemas/workers.js';
+import type { ClusterRef } from './cluster-timeline.ts';
+import type { Problem } from './errors.ts';
+import type { RequestInput } from './http.ts';
+import { listRoutesWith, type RouteWith } from './routes.ts';
+import type { ExecRequest, ExecResponse } from './schemas/exec.ts';
+import type { LogRequest, LogResponse } from './schemas/logs.ts';
+import type { AssignmentUpdate } from './schemas/workers.ts';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open

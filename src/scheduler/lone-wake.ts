@@ -10,15 +10,15 @@
  * `assign` checks pauses, limits and room as usual. If it refuses the pair, the task simply waits.
  */
 
-import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.js';
-import { nextLimitOpensAt } from '../cluster/state/queues/table.js';
-import type { ClusterState, TaskEntry } from '../cluster/state/state.js';
-import type { AssignedPair, Command, ReportItem } from '../model/command.js';
-import type { TaskId } from '../model/ids.js';
-import type { ClusterTime } from '../model/time.js';
-import { NodeSearch } from './node-search.js';
-import type { PassContext } from './pass-context.js';
-import { nextChangeBesidesWaitsAt } from './timers.js';
+import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.ts';
+import { nextLimitOpensAt } from '../cluster/state/queues/table.ts';
+import type { ClusterState, TaskEntry } from '../cluster/state/state.ts';
+import type { AssignedPair, Command, ReportItem } from '../model/command.ts';
+import type { TaskId } from '../model/ids.ts';
+import type { ClusterTime } from '../model/time.ts';
+import { NodeSearch } from './node-search.ts';
+import type { PassContext } from './pass-context.ts';
+import { nextChangeBesidesWaitsAt } from './timers.ts';
 
 /** What the unpredicted batches in flight do to waiting handlers. */
 interface Effects {

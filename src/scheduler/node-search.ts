@@ -24,18 +24,18 @@ import {
   findNodesToTry,
   hasBetterNode,
   isPaced,
-} from '../cluster/queries/nodes/avoidance.js';
-import { mayBeKept } from '../cluster/queries/steps/history.js';
-import { getLastAttemptHold } from '../cluster/queries/tasks/last-attempts.js';
-import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
-import type { Task, TaskSpec } from '../model/task.js';
-import type { WaitingTask } from './in-flight/new-tasks.js';
-import { type IndexedNode, SHARE } from './nodes/node-group.js';
-import type { NodeQuery } from './nodes/node-index.js';
-import { isPacked } from './nodes/packing.js';
-import { parkedAt } from './order/class-index.js';
-import type { PassContext } from './pass-context.js';
-import { RolloutSearch } from './rollout-search.js';
+} from '../cluster/queries/nodes/avoidance.ts';
+import { mayBeKept } from '../cluster/queries/steps/history.ts';
+import { getLastAttemptHold } from '../cluster/queries/tasks/last-attempts.ts';
+import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.ts';
+import type { Task, TaskSpec } from '../model/task.ts';
+import type { WaitingTask } from './in-flight/new-tasks.ts';
+import { type IndexedNode, SHARE } from './nodes/node-group.ts';
+import type { NodeQuery } from './nodes/node-index.ts';
+import { isPacked } from './nodes/packing.ts';
+import { parkedAt } from './order/class-index.ts';
+import type { PassContext } from './pass-context.ts';
+import { RolloutSearch } from './rollout-search.ts';
 
 /**
  * A woken task returns to its last node while that node uses at most this much more of its capacity

@@ -1,13 +1,13 @@
-import type { SchedulingClass } from '../cluster/state/entries.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { ClusterTime } from '../model/time.js';
-import type { FirstWriters } from './capacity/new-volume-jobs.js';
-import type { Reservations } from './capacity/reservations.js';
-import type { InFlight } from './in-flight/in-flight.js';
-import type { WaitingTask } from './in-flight/new-tasks.js';
-import type { NodeIndex } from './nodes/node-index.js';
-import type { ClassIndex } from './order/class-index.js';
-import type { Chains } from './prefetch-chains.js';
+import type { SchedulingClass } from '../cluster/state/entries.ts';
+import type { ClusterState } from '../cluster/state/state.ts';
+import type { ClusterTime } from '../model/time.ts';
+import type { FirstWriters } from './capacity/new-volume-jobs.ts';
+import type { Reservations } from './capacity/reservations.ts';
+import type { InFlight } from './in-flight/in-flight.ts';
+import type { WaitingTask } from './in-flight/new-tasks.ts';
+import type { NodeIndex } from './nodes/node-index.ts';
+import type { ClassIndex } from './order/class-index.ts';
+import type { Chains } from './prefetch-chains.ts';
 
 /** The parts of the scheduler that a pass (pass.ts) uses, and that live longer than one pass. */
 export interface PassContext {

@@ -31,33 +31,33 @@
  * Rules: docs/guides/placement.md.
  */
 
-import { awaitsNewVersion } from '../cluster/queries/services/probation.js';
-import { getDeadline, isOnLastAttempt } from '../cluster/queries/tasks/last-attempts.js';
+import { awaitsNewVersion } from '../cluster/queries/services/probation.ts';
+import { getDeadline, isOnLastAttempt } from '../cluster/queries/tasks/last-attempts.ts';
 import type {
   NodeEntry,
   QueueEntry,
   Requirements,
   SchedulingClass,
-} from '../cluster/state/entries.js';
-import { haveSameLimit } from '../cluster/state/queues/shared-limits.js';
-import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
-import { findQueue } from '../cluster/state/queues/table.js';
-import type { AssignedPair } from '../model/command.js';
-import type { NodeId, TaskId } from '../model/ids.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import type { TaskSpec } from '../model/task.js';
-import type { FirmReservation } from './capacity/firm-reservations.js';
-import type { FirstWriter } from './capacity/new-volume-jobs.js';
-import type { Reservation } from './capacity/reservations.js';
-import type { WaitingTask } from './in-flight/new-tasks.js';
-import { hasAttempts, NodeSearch } from './node-search.js';
-import type { IndexedNode } from './nodes/node-group.js';
-import type { NodeQuery } from './nodes/node-index.js';
-import { takesOneSlot } from './nodes/packing.js';
-import type { Bucket } from './order/class-index.js';
-import { ClassFeed } from './order/next-candidates.js';
-import type { NextTask, TaskOrder } from './order/order.js';
-import type { PassContext } from './pass-context.js';
+} from '../cluster/state/entries.ts';
+import { haveSameLimit } from '../cluster/state/queues/shared-limits.ts';
+import { findQueueBlocker } from '../cluster/state/queues/start-blockers.ts';
+import { findQueue } from '../cluster/state/queues/table.ts';
+import type { AssignedPair } from '../model/command.ts';
+import type { NodeId, TaskId } from '../model/ids.ts';
+import { schedulingQueueOf } from '../model/queue.ts';
+import type { TaskSpec } from '../model/task.ts';
+import type { FirmReservation } from './capacity/firm-reservations.ts';
+import type { FirstWriter } from './capacity/new-volume-jobs.ts';
+import type { Reservation } from './capacity/reservations.ts';
+import type { WaitingTask } from './in-flight/new-tasks.ts';
+import { hasAttempts, NodeSearch } from './node-search.ts';
+import type { IndexedNode } from './nodes/node-group.ts';
+import type { NodeQuery } from './nodes/node-index.ts';
+import { takesOneSlot } from './nodes/packing.ts';
+import type { Bucket } from './order/class-index.ts';
+import { ClassFeed } from './order/next-candidates.ts';
+import type { NextTask, TaskOrder } from './order/order.ts';
+import type { PassContext } from './pass-context.ts';
 
 /** In each pass, only this many blocked classes try to reserve a node. */
 const MAX_RESERVING_CLASSES = 32;

@@ -21,18 +21,18 @@
  *
  * Reasons: docs/decisions/tasks.md#prefetching.
  */
-import type { NodeEntry, Requirements, TaskEntry } from '../cluster/state/entries.js';
-import { canEverFit } from '../cluster/state/nodes/placement.js';
-import { findQueue } from '../cluster/state/queues/table.js';
-import { sameRequirements, waitsSinceMs } from '../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { NodeId, TaskId } from '../model/ids.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import { isJob } from '../model/tasks/kind.js';
-import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS } from '../model/tasks/prefetch.js';
-import type { ClusterTime } from '../model/time.js';
-import { withResources } from './nodes/node-index.js';
-import type { NextTask } from './order/order.js';
+import type { NodeEntry, Requirements, TaskEntry } from '../cluster/state/entries.ts';
+import { canEverFit } from '../cluster/state/nodes/placement.ts';
+import { findQueue } from '../cluster/state/queues/table.ts';
+import { sameRequirements, waitsSinceMs } from '../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../cluster/state/state.ts';
+import type { NodeId, TaskId } from '../model/ids.ts';
+import { schedulingQueueOf } from '../model/queue.ts';
+import { isJob } from '../model/tasks/kind.ts';
+import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS } from '../model/tasks/prefetch.ts';
+import type { ClusterTime } from '../model/time.ts';
+import { withResources } from './nodes/node-index.ts';
+import type { NextTask } from './order/order.ts';
 
 /** A chain counts as going on while its links follow each other within this time. */
 const MAX_GAP_MS = MAX_PREFETCH_WAIT_MS;

@@ -9,11 +9,11 @@
  * A *class* consists of the tasks of one queue with the same requirements, and its *scope* is the
  * nodes that suit them. *Arrivals* are tasks whose submit or release has not been applied yet.
  */
-import type { QueueEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
-import type { TaskGroup, WaitingTask } from './in-flight/new-tasks.js';
-import type { Scope } from './nodes/node-index.js';
-import type { NextTask } from './order/order.js';
-import type { PassContext } from './pass-context.js';
+import type { QueueEntry, Requirements, SchedulingClass } from '../cluster/state/entries.ts';
+import type { TaskGroup, WaitingTask } from './in-flight/new-tasks.ts';
+import type { Scope } from './nodes/node-index.ts';
+import type { NextTask } from './order/order.ts';
+import type { PassContext } from './pass-context.ts';
 
 /**
  * To find the lowest priority, a plan reads at most this many groups and grouped tasks of a queue.

@@ -36,39 +36,39 @@
  * docs/decisions/tasks.md#prefetching.
  */
 
-import { isUnprovenFor } from '../cluster/queries/services/probation.js';
+import { isUnprovenFor } from '../cluster/queries/services/probation.ts';
 import {
   acceptsPrefetched,
   canPrefetchOn,
   isPrefetchable,
   lacksOnlySlots,
   survivesLoss,
-} from '../cluster/queries/tasks/prefetch.js';
+} from '../cluster/queries/tasks/prefetch.ts';
 import type {
   NodeEntry,
   NodeLoad,
   Requirements,
   SchedulingClass,
-} from '../cluster/state/entries.js';
-import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/nodes/placement.js';
-import { countActive, isQueuePaused } from '../cluster/state/queues/shared-limits.js';
-import { nextLimitOpensAt } from '../cluster/state/queues/table.js';
-import type { AssignedPair, Command } from '../model/command.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import { handlerOf } from '../model/task.js';
+} from '../cluster/state/entries.ts';
+import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/nodes/placement.ts';
+import { countActive, isQueuePaused } from '../cluster/state/queues/shared-limits.ts';
+import { nextLimitOpensAt } from '../cluster/state/queues/table.ts';
+import type { AssignedPair, Command } from '../model/command.ts';
+import { schedulingQueueOf } from '../model/queue.ts';
+import { handlerOf } from '../model/task.ts';
 import {
   MAX_PREFETCH_WAIT_MS,
   MAX_PREFETCHED_TASKS,
   type RunTime,
-} from '../model/tasks/prefetch.js';
-import type { ClusterTime } from '../model/time.js';
-import { addToSum, getOrCreate } from '../model/util/multimap.js';
-import { listReservedCapacity } from './capacity/reserved-capacity.js';
-import type { Offers } from './capacity/room-for-replicas.js';
-import { groupByRequirements } from './in-flight/new-tasks.js';
-import { type NextTask, TaskOrder } from './order/order.js';
-import type { PassContext } from './pass-context.js';
-import { LessUrgentWork } from './prefetch-priority.js';
+} from '../model/tasks/prefetch.ts';
+import type { ClusterTime } from '../model/time.ts';
+import { addToSum, getOrCreate } from '../model/util/multimap.ts';
+import { listReservedCapacity } from './capacity/reserved-capacity.ts';
+import type { Offers } from './capacity/room-for-replicas.ts';
+import { groupByRequirements } from './in-flight/new-tasks.ts';
+import { type NextTask, TaskOrder } from './order/order.ts';
+import type { PassContext } from './pass-context.ts';
+import { LessUrgentWork } from './prefetch-priority.ts';
 
 /**
  * A node gets only as many tasks as it is expected to start within this time, so that few tasks are

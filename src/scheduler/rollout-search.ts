@@ -5,7 +5,7 @@
  * show yet.
  */
 
-import { listServiceWorkers } from '../cluster/queries/services/instance-workers.js';
+import { listServiceWorkers } from '../cluster/queries/services/instance-workers.ts';
 import {
   findRolloutExclusion,
   findRolloutWorker,
@@ -13,16 +13,16 @@ import {
   getTallyKey,
   isPreferredInRollout,
   needsRouting,
-} from '../cluster/queries/services/probation.js';
-import { findStandbyVersion } from '../cluster/queries/services/standby-workers.js';
-import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
-import type { Service } from '../model/service.js';
-import { handlerOf } from '../model/task.js';
-import { addTo } from '../model/util/multimap.js';
-import type { WaitingTask } from './in-flight/new-tasks.js';
-import type { IndexedNode } from './nodes/node-group.js';
-import type { NodeQuery } from './nodes/node-index.js';
-import type { PassContext } from './pass-context.js';
+} from '../cluster/queries/services/probation.ts';
+import { findStandbyVersion } from '../cluster/queries/services/standby-workers.ts';
+import type { NodeEntry, Requirements } from '../cluster/state/entries.ts';
+import type { Service } from '../model/service.ts';
+import { handlerOf } from '../model/task.ts';
+import { addTo } from '../model/util/multimap.ts';
+import type { WaitingTask } from './in-flight/new-tasks.ts';
+import type { IndexedNode } from './nodes/node-group.ts';
+import type { NodeQuery } from './nodes/node-index.ts';
+import type { PassContext } from './pass-context.ts';
 
 export class RolloutSearch {
   readonly #context: PassContext;

@@ -19,31 +19,31 @@
  * *exclude* nodes, such as a node that has rejected it.
  */
 
-import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.js';
-import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
-import type { AssignedPair } from '../model/command.js';
-import type { NodeId } from '../model/ids.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import type { TaskSpec } from '../model/task.js';
-import type { ClusterTime } from '../model/time.js';
-import { FirmReservations, withReserved } from './capacity/firm-reservations.js';
-import { FirstWriters } from './capacity/new-volume-jobs.js';
-import { Preemptions } from './capacity/preemptions.js';
-import { planQuarantined } from './capacity/quarantine.js';
-import { ANY_GAIN, type Opening, Reservations } from './capacity/reservations.js';
-import { canExpire, isWholeNode, listReservedCapacity } from './capacity/reserved-capacity.js';
-import { Offers } from './capacity/room-for-replicas.js';
-import { InFlight } from './in-flight/in-flight.js';
-import type { WaitingTask } from './in-flight/new-tasks.js';
-import { type IndexedNode, SLOTS } from './nodes/node-group.js';
-import { NO_VERSION, NodeIndex } from './nodes/node-index.js';
-import { takesOneSlot } from './nodes/packing.js';
-import { ClassIndex } from './order/class-index.js';
-import { TaskOrder } from './order/order.js';
-import { Pass } from './pass.js';
-import type { PassContext } from './pass-context.js';
-import { Prefetcher } from './prefetch.js';
-import { Chains } from './prefetch-chains.js';
+import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.ts';
+import type { ClusterState, NodeEntry } from '../cluster/state/state.ts';
+import type { AssignedPair } from '../model/command.ts';
+import type { NodeId } from '../model/ids.ts';
+import { schedulingQueueOf } from '../model/queue.ts';
+import type { TaskSpec } from '../model/task.ts';
+import type { ClusterTime } from '../model/time.ts';
+import { FirmReservations, withReserved } from './capacity/firm-reservations.ts';
+import { FirstWriters } from './capacity/new-volume-jobs.ts';
+import { Preemptions } from './capacity/preemptions.ts';
+import { planQuarantined } from './capacity/quarantine.ts';
+import { ANY_GAIN, type Opening, Reservations } from './capacity/reservations.ts';
+import { canExpire, isWholeNode, listReservedCapacity } from './capacity/reserved-capacity.ts';
+import { Offers } from './capacity/room-for-replicas.ts';
+import { InFlight } from './in-flight/in-flight.ts';
+import type { WaitingTask } from './in-flight/new-tasks.ts';
+import { type IndexedNode, SLOTS } from './nodes/node-group.ts';
+import { NO_VERSION, NodeIndex } from './nodes/node-index.ts';
+import { takesOneSlot } from './nodes/packing.ts';
+import { ClassIndex } from './order/class-index.ts';
+import { TaskOrder } from './order/order.ts';
+import { Pass } from './pass.ts';
+import type { PassContext } from './pass-context.ts';
+import { Prefetcher } from './prefetch.ts';
+import { Chains } from './prefetch-chains.ts';
 
 export interface SchedulerOptions {
   readonly inFlight?: InFlight | undefined;

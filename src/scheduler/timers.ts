@@ -1,8 +1,8 @@
-import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.js';
-import { nextLimitOpensAt } from '../cluster/state/queues/table.js';
-import { dueAt } from '../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { ClusterTime } from '../model/time.js';
+import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.ts';
+import { nextLimitOpensAt } from '../cluster/state/queues/table.ts';
+import { dueAt } from '../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../cluster/state/state.ts';
+import type { ClusterTime } from '../model/time.ts';
 
 /**
  * Returns the next time at which a timer changes which tasks are waiting, or where they may run.

@@ -1,4 +1,4 @@
-import type { MonotonicTime, WallTime } from '../model/time.js';
+import type { MonotonicTime, WallTime } from '../model/time.ts';
 
 /** The port for time. `nowMs` is monotonic with an arbitrary start, `wallMs` is the date. */
 export interface Clock {

@@ -12,7 +12,7 @@
 
 import type { LookupAddress, LookupOptions } from 'node:dns';
 import type { LookupFunction } from 'node:net';
-import { type Clock, systemClock, waitAtMost } from './clock.js';
+import { type Clock, systemClock, waitAtMost } from './clock.ts';
 
 /** Resolves with at least one address, or rejects with an error of `dns.lookup`. */
 type Resolve = (host: string, options: LookupOptions) => Promise<LookupAddress[]>;

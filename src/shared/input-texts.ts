@@ -3,10 +3,10 @@
  * request were written again, the handler would get `{"7": 0.5, "42": 1}`. So such an input is
  * replaced by a `payload` with its own text, which is what the SDKs send.
  */
-import { MAX_JSON_DEPTH } from '../model/task.js';
-import { stringifyJson } from '../model/util/json-numbers.js';
-import { compactJson, listItemTexts, readFieldText } from '../model/util/json-text.js';
-import { inputOf, nestsDeeper } from './payload.js';
+import { MAX_JSON_DEPTH } from '../model/task.ts';
+import { stringifyJson } from '../model/util/json-numbers.ts';
+import { compactJson, listItemTexts, readFieldText } from '../model/util/json-text.ts';
+import { inputOf, nestsDeeper } from './payload.ts';
 
 /** The parts of a request that lead to inputs. The request has not been validated yet. */
 interface Request {

@@ -12,16 +12,16 @@
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
-import { MAX_JSON_DEPTH } from '../model/task.js';
+import { MAX_JSON_DEPTH } from '../model/task.ts';
 import {
   type EncodedPayload,
   MAX_INLINE_CHARS,
   MAX_PAYLOAD_LENGTH,
   type SerializedValue,
-} from '../model/tasks/payload.js';
-import { compressedBytes } from '../model/tasks/payload-size.js';
-import { foldCase } from '../model/text/fold-case.js';
-import { shareAcrossCopies } from '../model/util/instanceof.js';
+} from '../model/tasks/payload.ts';
+import { compressedBytes } from '../model/tasks/payload-size.ts';
+import { foldCase } from '../model/text/fold-case.ts';
+import { shareAcrossCopies } from '../model/util/instanceof.ts';
 import {
   type NumberParser,
   parsePayload,
@@ -31,8 +31,8 @@ import {
   stringifyPayload,
   toBigInt,
   toRawNumber,
-} from '../model/util/json-numbers.js';
-import { compactJson } from '../model/util/json-text.js';
+} from '../model/util/json-numbers.ts';
+import { compactJson } from '../model/util/json-text.ts';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {

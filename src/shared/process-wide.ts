@@ -1,4 +1,4 @@
-import { packageVersion } from './package.js';
+import { packageVersion } from './package.ts';
 
 /**
  * Returns the first `value` that any copy of this release has given for `name`. A process has

@@ -1,4 +1,4 @@
-import { type Clock, systemClock } from './clock.js';
+import { type Clock, systemClock } from './clock.ts';
 
 /** The time within which a launcher repeats a signal. */
 const FORWARDING_MS = 1000;

@@ -5,7 +5,7 @@
  */
 import { closeSync, openSync, readSync } from 'node:fs';
 import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js';
-import { formatBytes } from '../model/text/bytes.js';
+import { formatBytes } from '../model/text/bytes.ts';
 
 /** The file descriptor that `readTextFile` takes in place of a path. */
 export const STDIN = 0;

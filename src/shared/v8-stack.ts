@@ -1,4 +1,4 @@
-import type { StackFrame } from '../model/task.js';
+import type { StackFrame } from '../model/task.ts';
 
 /** Captures `f (a.js:1:2)` in a line such as `    at async f (a.js:1:2)`. */
 const FRAME = /^ {4}at (?:async )?(.*?)(?: \{)?$/gm;

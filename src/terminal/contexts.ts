@@ -1,11 +1,11 @@
 /** The saved logins in ~/.config/quorate/contexts.json. Each login is called a context. */
 import { mkdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { replaceFileSync } from '../../storage/files.js';
-import { createAddressPolicy } from '../client/managers/learned-address.js';
-import { pinsCa } from '../protocol/token.js';
-import { tryParseObject, tryReadFile } from '../shared/try-read.js';
-import { findUserDirectory, requireUserDirectory } from '../shared/user-directories.js';
+import { replaceFileSync } from '../../storage/files.ts';
+import { createAddressPolicy } from '../client/managers/learned-address.ts';
+import { pinsCa } from '../protocol/token.ts';
+import { tryParseObject, tryReadFile } from '../shared/try-read.ts';
+import { findUserDirectory, requireUserDirectory } from '../shared/user-directories.ts';
 
 /**
  * For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine.

@@ -1,13 +1,13 @@
 /** Turns an error into the exit code of a command, and into the line that the user sees. */
-import type { StorageError } from '../../storage/storage.js';
-import type { BackupError } from '../manager/backups/header.js';
-import type { FatalCode } from '../manager/peers/handshake.js';
-import type { ConfigError } from '../manager/shared/config.js';
-import type { FatalError } from '../manager/shared/fatal-error.js';
-import type { ListenError } from '../manager/shared/listen-error.js';
-import { OUTPUT_HEADING } from '../model/tasks/error-text.js';
-import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
-import { sanitize } from './text.js';
+import type { StorageError } from '../../storage/storage.ts';
+import type { BackupError } from '../manager/backups/header.ts';
+import type { FatalCode } from '../manager/peers/handshake.ts';
+import type { ConfigError } from '../manager/shared/config.ts';
+import type { FatalError } from '../manager/shared/fatal-error.ts';
+import type { ListenError } from '../manager/shared/listen-error.ts';
+import { OUTPUT_HEADING } from '../model/tasks/error-text.ts';
+import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.ts';
+import { sanitize } from './text.ts';
 
 /** The exit codes. `run` exits with its task's code, or `lost` if the cluster is unreachable. */
 export const EXIT = {

@@ -1,9 +1,9 @@
 /** Lets the operator of a restore choose the recovery key of future backups (backups/replaced-key.ts). */
 import { createInterface } from 'node:readline/promises';
 import { Option } from 'commander';
-import { UsageError } from './exit.js';
-import { printStderr } from './output.js';
-import { sanitize } from './text.js';
+import { UsageError } from './exit.ts';
+import { printStderr } from './output.ts';
+import { sanitize } from './text.ts';
 
 const CHOICES = ['keep', 'new'] as const;
 export type NextKey = (typeof CHOICES)[number];

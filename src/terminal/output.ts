@@ -2,10 +2,10 @@
 
 import { fstatSync, statSync } from 'node:fs';
 import { styleText } from 'node:util';
-import { formatCount } from '../model/text/counts.js';
-import type { WallTime } from '../model/time.js';
-import { stringifyJson } from '../model/util/json-numbers.js';
-import { EXIT, ExitError, formatErrorMessage } from './exit.js';
+import { formatCount } from '../model/text/counts.ts';
+import type { WallTime } from '../model/time.ts';
+import { stringifyJson } from '../model/util/json-numbers.ts';
+import { EXIT, ExitError, formatErrorMessage } from './exit.ts';
 
 type Style = Parameters<typeof styleText>[0];
 type Stream = NodeJS.WriteStream;
@@ -150,9 +150,9 @@ export const colorizeState = (state: string): string => {
   return style === undefined ? state : colorize(process.stdout, style, state);
 };
 
-export { formatBytes } from '../model/text/bytes.js';
-export { formatCount } from '../model/text/counts.js';
-export { formatDuration } from '../model/text/durations.js';
+export { formatBytes } from '../model/text/bytes.ts';
+export { formatCount } from '../model/text/counts.ts';
+export { formatDuration } from '../model/text/durations.ts';
 
 export function formatMemory(miB: number): string {
   return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${formatCount(miB)} MiB`;

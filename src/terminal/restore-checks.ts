@@ -1,8 +1,8 @@
 /** What an operator must check in a restored cluster, however it was restored. */
 
-import { type AtMostOnceCounts, RESTORE_REASON } from '../model/tasks/attempts.js';
-import { pluralize } from '../model/text/counts.js';
-import { shell } from '../model/text/shell.js';
+import { type AtMostOnceCounts, RESTORE_REASON } from '../model/tasks/attempts.ts';
+import { pluralize } from '../model/text/counts.ts';
+import { shell } from '../model/text/shell.ts';
 
 /** This does not apply to an independent copy, which gets new tokens and a new recovery key. */
 export const LOST_CHANGES_CHECK =

@@ -14,12 +14,12 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
-import { createHttpTransport } from '../client/transport/http-call.js';
-import type { Redirect } from '../client/transport/pool.js';
-import { QuorateError } from '../protocol/errors.js';
-import { systemClock, waitAtMost } from '../shared/clock.js';
-import { saveContext, type Tunnel } from './contexts.js';
-import { findSharing, type Sharing } from './ssh-sharing.js';
+import { createHttpTransport } from '../client/transport/http-call.ts';
+import type { Redirect } from '../client/transport/pool.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { systemClock, waitAtMost } from '../shared/clock.ts';
+import { saveContext, type Tunnel } from './contexts.ts';
+import { findSharing, type Sharing } from './ssh-sharing.ts';
 
 const READY = 'quorate-tunnel-is-ready';
 /** After an `ssh` has ended, its manager counts as unreachable for this long. */

@@ -1,5 +1,5 @@
 /** Makes untrusted text safe for a terminal. */
-import { summarizeError } from '../model/tasks/error-text.js';
+import { summarizeError } from '../model/tasks/error-text.ts';
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not reach the terminal
 const ESCAPES = /\u001b\[[0-9;?]*[ -/]*[@-~]|[\u0000-\u001f\u007f-\u009f]/g;

@@ -1,11 +1,11 @@
 /** Reads the token of a command, and writes new tokens into files. */
 import { closeSync, existsSync, openSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
-import type { Redirect } from '../client/transport/pool.js';
-import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
-import { needsTls, parseToken } from '../protocol/token.js';
-import { readTextFile } from '../shared/text-file.js';
-import { UsageError } from './exit.js';
+import type { Redirect } from '../client/transport/pool.ts';
+import { type NamedFlags, nameOf } from '../protocol/flag-names.ts';
+import { needsTls, parseToken } from '../protocol/token.ts';
+import { readTextFile } from '../shared/text-file.ts';
+import { UsageError } from './exit.ts';
 
 export interface Credentials {
   readonly token?: string;

@@ -20,7 +20,7 @@ import {
   visit,
   type YAMLMap,
 } from 'yaml';
-import { getFreeHeapBytes } from '../shared/heap-size.js';
+import { getFreeHeapBytes } from '../shared/heap-size.ts';
 
 /**
  * Other modules get these names here instead of from `yaml`, because in the bundle, a dynamic

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import Module from 'node:module';
 import { join } from 'node:path';
-import { installChunkLoader, openCodeCache } from '../shared/chunk-loader.js';
+import { installChunkLoader, openCodeCache } from '../shared/chunk-loader.ts';
 
 /**
  * `entry` is the entry point's `module`. Returns a function that gives the loading of modules back

@@ -1,1 +1,1 @@
-export { createTestCluster, type TestCluster, type TestClusterOptions } from './test-cluster.js';
+export { createTestCluster, type TestCluster, type TestClusterOptions } from './test-cluster.ts';

@@ -1,7 +1,7 @@
-import { LocalTransport } from '../client/transport/local.js';
-import type { ManagerRequest, Socket } from '../protocol/worker-messages.js';
-import type { ConnectionPort, HeartbeatConfig } from '../worker/connection/port.js';
-import { ADDRESS, type MemoryManager } from './memory-manager.js';
+import { LocalTransport } from '../client/transport/local.ts';
+import type { ManagerRequest, Socket } from '../protocol/worker-messages.ts';
+import type { ConnectionPort, HeartbeatConfig } from '../worker/connection/port.ts';
+import { ADDRESS, type MemoryManager } from './memory-manager.ts';
 
 export interface MemoryConnection extends ConnectionPort {
   /** The node and session that a worker keeps alive, or null. */

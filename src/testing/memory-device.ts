@@ -1,4 +1,4 @@
-import type { Device, DeviceRecord, ReadView } from '../../storage/device.js';
+import type { Device, DeviceRecord, ReadView } from '../../storage/device.ts';
 
 /**
  * The records of the disk. Keys are latin1 strings, which sort in the same order as their bytes.

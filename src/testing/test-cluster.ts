@@ -5,13 +5,13 @@
  * next time at which something is due. A handler is *busy* unless it waits for that clock.
  */
 
-import { checkOptions } from '../client/check-options.js';
-import { parseDurationOption } from '../client/duration.js';
-import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
-import { nodeId, session } from '../model/ids.js';
-import { NO_RESULT } from '../model/task.js';
-import { getOrCreate } from '../model/util/multimap.js';
-import { QuorateError } from '../protocol/errors.js';
+import { checkOptions } from '../client/check-options.ts';
+import { parseDurationOption } from '../client/duration.ts';
+import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.ts';
+import { nodeId, session } from '../model/ids.ts';
+import { NO_RESULT } from '../model/task.ts';
+import { getOrCreate } from '../model/util/multimap.ts';
+import { QuorateError } from '../protocol/errors.ts';
 import type {
   ChildrenOptions,
   HandlerContext,
@@ -20,17 +20,17 @@ import type {
   StepContext,
   StepOptions,
   UndoContext,
-} from '../protocol/handlers.js';
-import { nextDueMs } from '../scheduler/timers.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
-import { getCurrentOwner } from '../worker/executors/handler/current-attempt.js';
-import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
-import type { WorkerOptions } from '../worker/options.js';
-import { Worker } from '../worker/worker.js';
-import { connectInMemory, type MemoryConnection } from './memory-connection.js';
-import { ADDRESS, type MemoryManager, startMemoryManager } from './memory-manager.js';
-import { VirtualClock } from './virtual-clock.js';
+} from '../protocol/handlers.ts';
+import { nextDueMs } from '../scheduler/timers.ts';
+import { sleep, systemClock } from '../shared/clock.ts';
+import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.ts';
+import { getCurrentOwner } from '../worker/executors/handler/current-attempt.ts';
+import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.ts';
+import type { WorkerOptions } from '../worker/options.ts';
+import { Worker } from '../worker/worker.ts';
+import { connectInMemory, type MemoryConnection } from './memory-connection.ts';
+import { ADDRESS, type MemoryManager, startMemoryManager } from './memory-manager.ts';
+import { VirtualClock } from './virtual-clock.ts';
 
 /** The options of `createTestCluster`. */
 export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {

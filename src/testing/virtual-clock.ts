@@ -1,5 +1,5 @@
 import { MessageChannel } from 'node:worker_threads';
-import type { Clock, Timer } from '../shared/clock.js';
+import type { Clock, Timer } from '../shared/clock.ts';
 
 interface VirtualTimer {
   readonly at: number;

@@ -8,12 +8,12 @@
  * waits for a slot, so the worker can still *hand it back* to the leader.
  */
 
-import type { ApplicationHosts } from '../model/services/addresses.js';
-import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
-import type { CallFailure } from '../protocol/transport.js';
-import { pause } from '../shared/clock.js';
-import { jitter } from '../shared/random.js';
-import { CALL_TIMEOUT_MS, describeFailure } from './connection/port.js';
+import type { ApplicationHosts } from '../model/services/addresses.ts';
+import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.ts';
+import type { CallFailure } from '../protocol/transport.ts';
+import { pause } from '../shared/clock.ts';
+import { jitter } from '../shared/random.ts';
+import { CALL_TIMEOUT_MS, describeFailure } from './connection/port.ts';
 import {
   type FinishedEpochs,
   isOlder,
@@ -21,8 +21,8 @@ import {
   reconcile,
   type StateUpdate,
   type StateVersion,
-} from './tasks/reconcile.js';
-import type { ReportsEnd, SessionParts } from './tasks/report-sender.js';
+} from './tasks/reconcile.ts';
+import type { ReportsEnd, SessionParts } from './tasks/report-sender.ts';
 
 /** What the reader shares with its session. */
 export interface ReaderSession {

@@ -14,17 +14,17 @@
 
 import { existsSync, readdirSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { createOwnDirectory } from '../../system/root-directory.js';
-import { callUnverified, clusterDigest } from '../client/access/fetch-ca.js';
-import { isLeaderResponse } from '../client/transport/response.js';
-import { fromProblem, QuorateError } from '../protocol/errors.js';
-import { parseToken } from '../protocol/token.js';
-import type { RequestResult } from '../protocol/transport.js';
-import { pause } from '../shared/clock.js';
-import { ignoreInGit } from '../shared/git-ignore.js';
-import { listIdentityDirectories, MANAGERS_FILE, toFolder } from './data-dir.js';
-import { type KnownManagersOptions, readStoredManagers } from './known-managers.js';
-import { readMark } from './volumes/metadata-files.js';
+import { createOwnDirectory } from '../../system/root-directory.ts';
+import { callUnverified, clusterDigest } from '../client/access/fetch-ca.ts';
+import { isLeaderResponse } from '../client/transport/response.ts';
+import { fromProblem, QuorateError } from '../protocol/errors.ts';
+import { parseToken } from '../protocol/token.ts';
+import type { RequestResult } from '../protocol/transport.ts';
+import { pause } from '../shared/clock.ts';
+import { ignoreInGit } from '../shared/git-ignore.ts';
+import { listIdentityDirectories, MANAGERS_FILE, toFolder } from './data-dir.ts';
+import { type KnownManagersOptions, readStoredManagers } from './known-managers.ts';
+import { readMark } from './volumes/metadata-files.ts';
 
 const PROBE_TIMEOUT_MS = 5000;
 const RETRY_MS = 500;

@@ -1,8 +1,8 @@
-import type { Clock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import type { Random } from '../shared/random.js';
-import type { WorkerOptions } from './options.js';
-import type { Devices } from './resources/devices.js';
+import type { Clock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import type { Random } from '../shared/random.ts';
+import type { WorkerOptions } from './options.ts';
+import type { Devices } from './resources/devices.ts';
 
 /** What the parts of a worker (wiring.ts) share. */
 export interface WorkerContext {

@@ -1,25 +1,25 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { isWindows } from '../../system/platform.js';
-import { isLoopback } from '../client/transport/loopback.js';
-import type { Capabilities } from '../model/node.js';
-import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
-import type { Logger } from '../shared/logger.js';
-import type { WorkerContext } from './context.js';
-import { type CreatedHandlers, createHandlers } from './create-handlers.js';
-import { findDockerSocket, parseDockerHost } from './executors/docker/docker-config.js';
-import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
-import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.js';
-import { ExecExecutor } from './executors/exec/exec.js';
-import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec/exec-user.js';
-import type { Isolation } from './executors/exec/launcher.js';
-import { openLimits } from './executors/exec/limits.js';
-import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.js';
-import type { HandlerInfo } from './executors/handler/describe.js';
-import { parseDurationOption, type WorkerOptions } from './options.js';
-import { findOwnInstance } from './own-instance.js';
-import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
-import type { Executors } from './tasks/launch.js';
+import { isWindows } from '../../system/platform.ts';
+import { isLoopback } from '../client/transport/loopback.ts';
+import type { Capabilities } from '../model/node.ts';
+import { GRANT_ADVICE, parseGrant } from '../model/options/engine.ts';
+import type { Logger } from '../shared/logger.ts';
+import type { WorkerContext } from './context.ts';
+import { type CreatedHandlers, createHandlers } from './create-handlers.ts';
+import { findDockerSocket, parseDockerHost } from './executors/docker/docker-config.ts';
+import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.ts';
+import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.ts';
+import { ExecExecutor } from './executors/exec/exec.ts';
+import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec/exec-user.ts';
+import type { Isolation } from './executors/exec/launcher.ts';
+import { openLimits } from './executors/exec/limits.ts';
+import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.ts';
+import type { HandlerInfo } from './executors/handler/describe.ts';
+import { parseDurationOption, type WorkerOptions } from './options.ts';
+import { findOwnInstance } from './own-instance.ts';
+import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.ts';
+import type { Executors } from './tasks/launch.ts';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {

@@ -7,19 +7,19 @@
 import { statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
-import { isWindows } from '../../system/platform.js';
-import type { Handlers } from '../protocol/handlers.js';
-import type { Clock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
-import type { Executor } from './executors/executor.js';
-import { checkHandlers, describeHandlers, type HandlerInfo } from './executors/handler/describe.js';
-import { createHandlerExecutor } from './executors/handler/handler.js';
-import { HandlerSets } from './executors/handler/handler-sets.js';
-import { KeptRuns } from './executors/handler/kept-runs.js';
-import { ProcessPool } from './executors/handler/processes/pool.js';
-import { HandlerThreads } from './executors/handler/threads.js';
-import { type HandlerOptions, parseDurationOption } from './options.js';
-import { readPythonFiles } from './shared/assets.js';
+import { isWindows } from '../../system/platform.ts';
+import type { Handlers } from '../protocol/handlers.ts';
+import type { Clock } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
+import type { Executor } from './executors/executor.ts';
+import { checkHandlers, describeHandlers, type HandlerInfo } from './executors/handler/describe.ts';
+import { createHandlerExecutor } from './executors/handler/handler.ts';
+import { HandlerSets } from './executors/handler/handler-sets.ts';
+import { KeptRuns } from './executors/handler/kept-runs.ts';
+import { ProcessPool } from './executors/handler/processes/pool.ts';
+import { HandlerThreads } from './executors/handler/threads.ts';
+import { type HandlerOptions, parseDurationOption } from './options.ts';
+import { readPythonFiles } from './shared/assets.ts';
 
 export interface CreatedHandlers {
   /** The executor that runs tasks of the type `handler`. */

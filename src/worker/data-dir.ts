@@ -5,9 +5,9 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { tryParseObject, tryReadFile } from '../shared/try-read.js';
-import { requireUserDirectory } from '../shared/user-directories.js';
-import { findOwnInstance } from './own-instance.js';
+import { tryParseObject, tryReadFile } from '../shared/try-read.ts';
+import { requireUserDirectory } from '../shared/user-directories.ts';
+import { findOwnInstance } from './own-instance.ts';
 
 export const KEYS_FILE = 'keys.json';
 export const MANAGERS_FILE = 'managers.json';

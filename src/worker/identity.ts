@@ -2,19 +2,19 @@ import { chmodSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { v4 } from 'uuid';
-import { replaceFileSync } from '../../storage/files.js';
-import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
-import { createOwnDirectory } from '../../system/root-directory.js';
-import { isId } from '../model/ids.js';
-import { type Random, uuidBytes } from '../shared/random.js';
-import { tryParseObject, tryReadFile } from '../shared/try-read.js';
+import { replaceFileSync } from '../../storage/files.ts';
+import { type FolderLock, lockFolder } from '../../system/folder-lock.ts';
+import { createOwnDirectory } from '../../system/root-directory.ts';
+import { isId } from '../model/ids.ts';
+import { type Random, uuidBytes } from '../shared/random.ts';
+import { tryParseObject, tryReadFile } from '../shared/try-read.ts';
 import {
   type ClusterSearch,
   getVolumesDirectory,
   openClusterDirectory,
-} from './cluster-directory.js';
-import { KEYS_FILE, MANAGERS_FILE, toFolder } from './data-dir.js';
-import { findOwnInstance } from './own-instance.js';
+} from './cluster-directory.ts';
+import { KEYS_FILE, MANAGERS_FILE, toFolder } from './data-dir.ts';
+import { findOwnInstance } from './own-instance.ts';
 
 /**
  * Identifies a worker across restarts. A restarted worker has the same key, and so gets its node

@@ -1,6 +1,6 @@
-export { AddressError } from '../client/managers/check-addresses.js';
-export type { Resources } from '../model/task.js';
-export { type ErrorCode, QuorateError } from '../protocol/errors.js';
+export { AddressError } from '../client/managers/check-addresses.ts';
+export type { Resources } from '../model/task.ts';
+export { type ErrorCode, QuorateError } from '../protocol/errors.ts';
 export {
   type CheckedHandler,
   type CheckpointOptions,
@@ -19,9 +19,9 @@ export {
   type StepContext,
   type StepOptions,
   type UndoContext,
-} from '../protocol/handlers.js';
-export type { Logger, LogLevel } from '../shared/logger.js';
-export type { ContainerPolicy } from './executors/docker/policy.js';
+} from '../protocol/handlers.ts';
+export type { Logger, LogLevel } from '../shared/logger.ts';
+export type { ContainerPolicy } from './executors/docker/policy.ts';
 export {
   type DelayOptions,
   NonRetryableError,
@@ -30,21 +30,21 @@ export {
   SkipError,
   StoppedError,
   SuspendedError,
-} from './executors/errors.js';
-export { ISOLATION_MODES, type Isolation } from './executors/exec/launcher.js';
+} from './executors/errors.ts';
+export { ISOLATION_MODES, type Isolation } from './executors/exec/launcher.ts';
 export {
   type BatchContext,
   type BatchedHandler,
   type BatchOptions,
   batched,
-} from './executors/handler/batches/batched.js';
-export { defineHandlers } from './executors/handler/handler.js';
+} from './executors/handler/batches/batched.ts';
+export { defineHandlers } from './executors/handler/handler.ts';
 export {
   type Middleware,
   type MiddlewareChain,
   type MiddlewareResult,
   withMiddleware,
-} from './executors/handler/middleware.js';
-export type { WorkerCloseOptions, WorkerOptions } from './options.js';
-export type { FailedEvent, SucceededEvent, WorkerEvents, WorkerListener } from './tasks/events.js';
-export { Worker, type WorkerStats } from './worker.js';
+} from './executors/handler/middleware.ts';
+export type { WorkerCloseOptions, WorkerOptions } from './options.ts';
+export type { FailedEvent, SucceededEvent, WorkerEvents, WorkerListener } from './tasks/events.ts';
+export { Worker, type WorkerStats } from './worker.ts';

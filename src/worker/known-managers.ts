@@ -12,15 +12,15 @@
  */
 
 import { readFileSync } from 'node:fs';
-import { replaceFileSync } from '../../storage/files.js';
-import { callUnverified, clusterDigest } from '../client/access/fetch-ca.js';
-import { createAddressPolicy } from '../client/managers/learned-address.js';
-import { isLeaderResponse } from '../client/transport/response.js';
-import { type ClusterRef, compareClusters } from '../protocol/cluster-timeline.js';
-import { hasSystemCa, parseToken } from '../protocol/token.js';
-import type { RequestResult } from '../protocol/transport.js';
-import { type Clock, pause } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
+import { replaceFileSync } from '../../storage/files.ts';
+import { callUnverified, clusterDigest } from '../client/access/fetch-ca.ts';
+import { createAddressPolicy } from '../client/managers/learned-address.ts';
+import { isLeaderResponse } from '../client/transport/response.ts';
+import { type ClusterRef, compareClusters } from '../protocol/cluster-timeline.ts';
+import { hasSystemCa, parseToken } from '../protocol/token.ts';
+import type { RequestResult } from '../protocol/transport.ts';
+import { type Clock, pause } from '../shared/clock.ts';
+import type { Logger } from '../shared/logger.ts';
 
 /** The pause before the first round of probes. It doubles with each round. */
 const FIRST_PAUSE_MS = 500;

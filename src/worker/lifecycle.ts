@@ -11,19 +11,19 @@
  * The first two ways finish with `#closeParts`.
  */
 
-import { QuorateError } from '../protocol/errors.js';
-import { systemClock, waitAtMost } from '../shared/clock.js';
-import type { Endpoint } from '../shared/endpoint.js';
-import type { WorkerContext } from './context.js';
-import { describeThrown } from './executors/describe-thrown.js';
-import { InstanceHint } from './executors/docker/adoption-marker.js';
-import type { CodeOwner } from './executors/handler/current-attempt.js';
-import { installFaultHandlers, type ProcessExit } from './executors/handler/faults.js';
-import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';
-import { parseCloseOptions, type WorkerCloseOptions } from './options.js';
-import { closeOnSignals } from './signals.js';
-import { addGpus, loadIdentity, openSecrets, openVolumes } from './startup.js';
-import { WorkerParts } from './wiring.js';
+import { QuorateError } from '../protocol/errors.ts';
+import { systemClock, waitAtMost } from '../shared/clock.ts';
+import type { Endpoint } from '../shared/endpoint.ts';
+import type { WorkerContext } from './context.ts';
+import { describeThrown } from './executors/describe-thrown.ts';
+import { InstanceHint } from './executors/docker/adoption-marker.ts';
+import type { CodeOwner } from './executors/handler/current-attempt.ts';
+import { installFaultHandlers, type ProcessExit } from './executors/handler/faults.ts';
+import { LAST_ASSIGNMENTS_MS } from './offered-handlers.ts';
+import { parseCloseOptions, type WorkerCloseOptions } from './options.ts';
+import { closeOnSignals } from './signals.ts';
+import { addGpus, loadIdentity, openSecrets, openVolumes } from './startup.ts';
+import { WorkerParts } from './wiring.ts';
 
 /** How long a stopping worker waits for its last acknowledgements. */
 const LAST_ACKS_MS = 5000;
@@ -172,7 +172,7 @@ export class WorkerLifecycle {
 
   /** Starts the metrics server. Rejects if the worker cannot listen on the address. */
   async #serveMetrics(listen: Endpoint): Promise<void> {
-    const { serveMetrics } = await import('./metrics.js');
+    const { serveMetrics } = await import('./metrics.ts');
     this.parts.metrics = await serveMetrics(listen, this.parts);
   }
 

@@ -2,19 +2,19 @@ import { once } from 'node:events';
 import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { hostname } from 'node:os';
-import { Histogram, TASK_BUCKETS } from '../metrics/histogram.js';
-import { MAX_HANDLERS } from '../metrics/named-series.js';
-import { MetricsPage, type Sample } from '../metrics/page.js';
-import type { Resources } from '../model/task.js';
-import { problem } from '../protocol/errors.js';
-import type { Endpoint } from '../shared/endpoint.js';
-import { packageVersion } from '../shared/package.js';
-import type { OfferedHandlers } from './offered-handlers.js';
-import type { WorkerSession } from './session.js';
-import { addTaskMetrics } from './task-metrics.js';
-import type { Attempts } from './tasks/attempts.js';
-import type { TaskLogs } from './tasks/logs.js';
-import type { MeasuredAttempt, TaskMeter } from './tasks/meter.js';
+import { Histogram, TASK_BUCKETS } from '../metrics/histogram.ts';
+import { MAX_HANDLERS } from '../metrics/named-series.ts';
+import { MetricsPage, type Sample } from '../metrics/page.ts';
+import type { Resources } from '../model/task.ts';
+import { problem } from '../protocol/errors.ts';
+import type { Endpoint } from '../shared/endpoint.ts';
+import { packageVersion } from '../shared/package.ts';
+import type { OfferedHandlers } from './offered-handlers.ts';
+import type { WorkerSession } from './session.ts';
+import { addTaskMetrics } from './task-metrics.ts';
+import type { Attempts } from './tasks/attempts.ts';
+import type { TaskLogs } from './tasks/logs.ts';
+import type { MeasuredAttempt, TaskMeter } from './tasks/meter.ts';
 
 /** The parts of a worker (wiring.ts) from which the metrics are read at each scrape. */
 interface MeasuredParts {

@@ -1,23 +1,23 @@
-import type { Capabilities } from '../model/node.js';
-import type { Resources } from '../model/task.js';
-import { PREFETCH_FEATURE } from '../model/tasks/prefetch.js';
-import { RELEASE_MARK } from '../model/worker-features.js';
-import { QuorateError } from '../protocol/errors.js';
-import { waitAtMost } from '../shared/clock.js';
-import type { WorkerContext } from './context.js';
-import { listAllowed } from './create-executors.js';
-import { createHandlers } from './create-handlers.js';
-import { refuseBatchesOfOne, warnOfShortBatches } from './executors/handler/batches/slots.js';
-import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
-import type { HandlerSet, HandlerSets } from './executors/handler/handler-sets.js';
+import type { Capabilities } from '../model/node.ts';
+import type { Resources } from '../model/task.ts';
+import { PREFETCH_FEATURE } from '../model/tasks/prefetch.ts';
+import { RELEASE_MARK } from '../model/worker-features.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { waitAtMost } from '../shared/clock.ts';
+import type { WorkerContext } from './context.ts';
+import { listAllowed } from './create-executors.ts';
+import { createHandlers } from './create-handlers.ts';
+import { refuseBatchesOfOne, warnOfShortBatches } from './executors/handler/batches/slots.ts';
+import { fingerprint, type HandlerInfo } from './executors/handler/describe.ts';
+import type { HandlerSet, HandlerSets } from './executors/handler/handler-sets.ts';
 import {
   type HandlerOptions,
   parseCloseOptions,
   type RemoveHandlers,
   type WorkerCloseOptions,
   type WorkerOptions,
-} from './options.js';
-import type { Attempts } from './tasks/attempts.js';
+} from './options.ts';
+import type { Attempts } from './tasks/attempts.ts';
 
 /** How long a worker waits for assignments of work that it no longer offers. */
 export const LAST_ASSIGNMENTS_MS = 2000;

@@ -1,21 +1,21 @@
 import { isIP, isIPv6 } from 'node:net';
-import { checkOptions } from '../client/check-options.js';
-import type { NodeUsage } from '../model/nodes/usage.js';
-import type { Resources } from '../model/task.js';
-import { parseDurationMs } from '../model/text/durations.js';
-import type { Handlers } from '../protocol/handlers.js';
-import type { Clock } from '../shared/clock.js';
-import type { Endpoint } from '../shared/endpoint.js';
-import type { ExternalLogger, Logger } from '../shared/logger.js';
-import type { Random } from '../shared/random.js';
-import type { WorkerCredentials } from './connection/keys.js';
-import type { ConnectionPort } from './connection/port.js';
-import type { ContainerPolicy } from './executors/docker/policy.js';
-import type { Isolation } from './executors/exec/launcher.js';
-import type { WorkerIdentity } from './identity.js';
-import type { Executors } from './tasks/launch.js';
-import type { VolumeShare } from './volumes/volume-locks.js';
-import type { VolumeStore } from './volumes/volume-store.js';
+import { checkOptions } from '../client/check-options.ts';
+import type { NodeUsage } from '../model/nodes/usage.ts';
+import type { Resources } from '../model/task.ts';
+import { parseDurationMs } from '../model/text/durations.ts';
+import type { Handlers } from '../protocol/handlers.ts';
+import type { Clock } from '../shared/clock.ts';
+import type { Endpoint } from '../shared/endpoint.ts';
+import type { ExternalLogger, Logger } from '../shared/logger.ts';
+import type { Random } from '../shared/random.ts';
+import type { WorkerCredentials } from './connection/keys.ts';
+import type { ConnectionPort } from './connection/port.ts';
+import type { ContainerPolicy } from './executors/docker/policy.ts';
+import type { Isolation } from './executors/exec/launcher.ts';
+import type { WorkerIdentity } from './identity.ts';
+import type { Executors } from './tasks/launch.ts';
+import type { VolumeShare } from './volumes/volume-locks.ts';
+import type { VolumeStore } from './volumes/volume-store.ts';
 
 /** The options of a worker. */
 export interface WorkerOptions {

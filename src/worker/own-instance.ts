@@ -1,5 +1,5 @@
-import { INSTANCE_PROOF_VARIABLE } from '../model/node.js';
-import { TEMPORARY_VARIABLE } from './executors/executor.js';
+import { INSTANCE_PROOF_VARIABLE } from '../model/node.ts';
+import { TEMPORARY_VARIABLE } from './executors/executor.ts';
 
 /**
  * How a worker behaves by default if it runs as the instance of a service

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
-import { tryReadFile } from '../shared/try-read.js';
-import { SecretMask } from './executors/secret-mask.js';
-import { FILES_VARIABLE } from './resources/attempt-resources.js';
-import { recoverSecrets } from './resources/resolve-run.js';
+import { tryReadFile } from '../shared/try-read.ts';
+import { SecretMask } from './executors/secret-mask.ts';
+import { FILES_VARIABLE } from './resources/attempt-resources.ts';
+import { recoverSecrets } from './resources/resolve-run.ts';
 
 /**
  * Returns null if this process was given no secrets. The mask rejects no result, because a value

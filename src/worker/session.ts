@@ -28,24 +28,24 @@
  * Reasons: docs/decisions/cluster.md#sessions-outlive-their-leader.
  */
 
-import type { Resources } from '../model/task.js';
-import type { ClusterRef } from '../protocol/cluster-timeline.js';
-import { isPermanent, type Problem, QuorateError } from '../protocol/errors.js';
-import type { BodyOf, RequestInput } from '../protocol/http.js';
-import type { RegisterResponse } from '../protocol/schemas/workers.js';
-import { pause, waitAtMost } from '../shared/clock.js';
-import { jitter } from '../shared/random.js';
-import { AssignmentReader, type AssignmentsEnd, type ReaderSession } from './assignment-reader.js';
-import { CALL_TIMEOUT_MS, describeFailure } from './connection/port.js';
-import { FinishedEpochs } from './tasks/reconcile.js';
+import type { Resources } from '../model/task.ts';
+import type { ClusterRef } from '../protocol/cluster-timeline.ts';
+import { isPermanent, type Problem, QuorateError } from '../protocol/errors.ts';
+import type { BodyOf, RequestInput } from '../protocol/http.ts';
+import type { RegisterResponse } from '../protocol/schemas/workers.ts';
+import { pause, waitAtMost } from '../shared/clock.ts';
+import { jitter } from '../shared/random.ts';
+import { AssignmentReader, type AssignmentsEnd, type ReaderSession } from './assignment-reader.ts';
+import { CALL_TIMEOUT_MS, describeFailure } from './connection/port.ts';
+import { FinishedEpochs } from './tasks/reconcile.ts';
 import {
   MAX_REPORT_BYTES,
   MAX_REPORT_ITEMS,
   ReportSender,
   type ReportStats,
   type SessionParts,
-} from './tasks/report-sender.js';
-import type { UsageReporter } from './usage.js';
+} from './tasks/report-sender.ts';
+import type { UsageReporter } from './usage.ts';
 
 /** What the worker says about its node when it registers. */
 export type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;

@@ -1,9 +1,9 @@
-import { isWindows } from '../../system/platform.js';
-import { systemClock } from '../shared/clock.js';
-import { getProcessWide } from '../shared/process-wide.js';
-import { createDuplicateCheck } from '../shared/repeated-signals.js';
-import { DRAIN_MS, type WorkerCloseOptions } from './options.js';
-import { findOwnInstance } from './own-instance.js';
+import { isWindows } from '../../system/platform.ts';
+import { systemClock } from '../shared/clock.ts';
+import { getProcessWide } from '../shared/process-wide.ts';
+import { createDuplicateCheck } from '../shared/repeated-signals.ts';
+import { DRAIN_MS, type WorkerCloseOptions } from './options.ts';
+import { findOwnInstance } from './own-instance.ts';
 
 /** These mean a shutdown even if the application handles them. */
 const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];

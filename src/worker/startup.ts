@@ -1,22 +1,22 @@
 /** What a worker finds and opens on its machine before it registers. */
 
-import type { Resources } from '../model/task.js';
-import { QuorateError } from '../protocol/errors.js';
-import { systemClock } from '../shared/clock.js';
-import { ignoreInGit } from '../shared/git-ignore.js';
-import type { WorkerContext } from './context.js';
-import type { ExecutorSet } from './create-executors.js';
-import { getDefaultDataDir } from './data-dir.js';
-import type { ContainerExecutor } from './executors/docker/executor.js';
-import { openIdentity, type WorkerIdentity } from './identity.js';
-import { findOwnCgroup, ownLimits } from './resources/cgroups.js';
-import { findGpus, resolveGpuIds } from './resources/gpus.js';
-import { createMeter } from './resources/meter.js';
-import { Secrets } from './resources/secrets.js';
-import type { TaskMeter } from './tasks/meter.js';
-import { UsageReporter } from './usage.js';
-import type { VolumeStore } from './volumes/volume-store.js';
-import { type Volumes, VolumesLockedError } from './volumes/volumes.js';
+import type { Resources } from '../model/task.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { systemClock } from '../shared/clock.ts';
+import { ignoreInGit } from '../shared/git-ignore.ts';
+import type { WorkerContext } from './context.ts';
+import type { ExecutorSet } from './create-executors.ts';
+import { getDefaultDataDir } from './data-dir.ts';
+import type { ContainerExecutor } from './executors/docker/executor.ts';
+import { openIdentity, type WorkerIdentity } from './identity.ts';
+import { findOwnCgroup, ownLimits } from './resources/cgroups.ts';
+import { findGpus, resolveGpuIds } from './resources/gpus.ts';
+import { createMeter } from './resources/meter.ts';
+import { Secrets } from './resources/secrets.ts';
+import type { TaskMeter } from './tasks/meter.ts';
+import { UsageReporter } from './usage.ts';
+import type { VolumeStore } from './volumes/volume-store.ts';
+import { type Volumes, VolumesLockedError } from './volumes/volumes.ts';
 
 /**
  * Returns null if the worker keeps the identity that it has in memory, or if `signal` has ended the

@@ -1,9 +1,9 @@
 /**
  * The metrics for the CPU and memory of running tasks. Their labels never have the id of a task.
  */
-import type { MetricsPage, Sample } from '../metrics/page.js';
-import { getOwner } from './tasks/attempt.js';
-import type { MeasuredAttempt } from './tasks/meter.js';
+import type { MetricsPage, Sample } from '../metrics/page.ts';
+import { getOwner } from './tasks/attempt.ts';
+import type { MeasuredAttempt } from './tasks/meter.ts';
 
 const MIB = 2 ** 20;
 

@@ -1,10 +1,10 @@
-import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/nodes/usage.js';
-import { type AttemptUsage, MAX_REPORTED_ATTEMPTS } from '../model/tasks/usage.js';
-import type { RegisterResponse } from '../protocol/schemas/workers.js';
-import { type Clock, pause } from '../shared/clock.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
-import type { ImageAdvisor } from './executors/docker/images/advisor.js';
-import type { TaskMeter } from './tasks/meter.js';
+import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/nodes/usage.ts';
+import { type AttemptUsage, MAX_REPORTED_ATTEMPTS } from '../model/tasks/usage.ts';
+import type { RegisterResponse } from '../protocol/schemas/workers.ts';
+import { type Clock, pause } from '../shared/clock.ts';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.ts';
+import type { ImageAdvisor } from './executors/docker/images/advisor.ts';
+import type { TaskMeter } from './tasks/meter.ts';
 
 /** A part of `PulledImages`, whose own type would make the public types depend on dockerode. */
 interface OldImages {

@@ -3,18 +3,18 @@
  * stops them.
  */
 
-import { parseAddresses } from '../client/managers/check-addresses.js';
-import { QuorateError } from '../protocol/errors.js';
-import { needsTls } from '../protocol/token.js';
-import type { ExecUser } from './executors/exec/exec-user.js';
-import type { Isolation } from './executors/exec/launcher.js';
-import { getDefaultNodeId } from './identity.js';
-import { WorkerLifecycle } from './lifecycle.js';
-import { checkWorkerOptions, type WorkerCloseOptions, type WorkerOptions } from './options.js';
-import type { SessionStats } from './session.js';
-import type { AttemptStats } from './tasks/attempt-counts.js';
-import type { WorkerEvents, WorkerListener } from './tasks/events.js';
-import { MAX_SLOTS, type WorkerParts } from './wiring.js';
+import { parseAddresses } from '../client/managers/check-addresses.ts';
+import { QuorateError } from '../protocol/errors.ts';
+import { needsTls } from '../protocol/token.ts';
+import type { ExecUser } from './executors/exec/exec-user.ts';
+import type { Isolation } from './executors/exec/launcher.ts';
+import { getDefaultNodeId } from './identity.ts';
+import { WorkerLifecycle } from './lifecycle.ts';
+import { checkWorkerOptions, type WorkerCloseOptions, type WorkerOptions } from './options.ts';
+import type { SessionStats } from './session.ts';
+import type { AttemptStats } from './tasks/attempt-counts.ts';
+import type { WorkerEvents, WorkerListener } from './tasks/events.ts';
+import { MAX_SLOTS, type WorkerParts } from './wiring.ts';
 
 /**
  * Counters since the worker started: its attempts by outcome, its registrations and its reports.

@@ -10,9 +10,9 @@
 
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { isRecordIntact } from '../record.js';
-import { correctBit, type Handle, type KeyVersion, parseInternalKey } from './bytes.js';
-import { parseLinkName } from './links.js';
+import { isRecordIntact } from '../record.ts';
+import { correctBit, type Handle, type KeyVersion, parseInternalKey } from './bytes.ts';
+import { parseLinkName } from './links.ts';
 import {
   type Manifest,
   parseBatch,
@@ -21,7 +21,7 @@ import {
   selectLogs,
   type TableInfo,
   toFileName,
-} from './log.js';
+} from './log.ts';
 import {
   findBlock,
   findBlockDamage,
@@ -30,7 +30,7 @@ import {
   readFooter,
   TRAILER_BYTES,
   toHandle,
-} from './table.js';
+} from './table.ts';
 
 /** Versions of the keys from `from` to `to`, inclusive, may be lost. */
 export interface LostRange {

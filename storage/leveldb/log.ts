@@ -11,7 +11,7 @@ import {
   mask,
   parseInternalKey,
   unmask,
-} from './bytes.js';
+} from './bytes.ts';
 
 const BLOCK_BYTES = 32768;
 const HEADER_BYTES = 7;

@@ -3,7 +3,7 @@
  * in its compressed form.
  */
 import { uncompress } from 'snappyjs';
-import { Cursor, crc32c, type Handle, type KeyVersion, parseInternalKey, unmask } from './bytes.js';
+import { Cursor, crc32c, type Handle, type KeyVersion, parseInternalKey, unmask } from './bytes.ts';
 
 /** A block is followed by its type of compression (1 byte) and its checksum (4 bytes). */
 export const TRAILER_BYTES = 5;

@@ -13,11 +13,11 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { finished } from 'node:stream/promises';
 import { pathToFileURL } from 'node:url';
-import { plus } from '../../raft/ids.js';
-import { openStopped } from '../../src/manager/bootstrap/stopped-manager.js';
-import { silentLogger } from '../../src/shared/logger.js';
-import { defineHandlers } from '../../src/worker/index.js';
-import { packageRoot } from '../support/package-root.js';
+import { plus } from '../../raft/ids.ts';
+import { openStopped } from '../../src/manager/bootstrap/stopped-manager.ts';
+import { silentLogger } from '../../src/shared/logger.ts';
+import { defineHandlers } from '../../src/worker/index.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const MIB = 2 ** 20;
 const TASKS_PER_ROUND = 200;
@@ -64,7 +64,7 @@ const toBytes = ({ javascriptHeap: heap }: Report): number => heap.usedMemory + 
 
 /** Resolves with the growth of the memory, or with zeros after a single round. */
 async function runAgent({ build, dataDir, rounds, isKilled }: Run): Promise<Memory> {
-  const { startAgent }: typeof import('../../src/agent/index.js') = await import(
+  const { startAgent }: typeof import('../../src/agent/index.ts') = await import(
     pathToFileURL(join(build, 'dist/src/agent/index.js')).href
   );
   const [[thread], { client, close }] = await Promise.all([

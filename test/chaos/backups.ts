@@ -1,18 +1,18 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort } from '../../src/cli/lib/processes/children.js';
-import { QuorateClient } from '../../src/client/index.js';
-import { streamBackup } from '../../src/client/transport/http-call.js';
-import { openBackup, saveBackup } from '../../src/manager/backups/file.js';
-import { restore } from '../../src/manager/bootstrap/restore.js';
-import type { TaskView } from '../../src/protocol/schemas/tasks.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { fraction, systemRandom } from '../../src/shared/random.js';
-import { LocalCluster } from '../support/local-cluster.js';
-import { startManager } from '../support/manager/in-process-cluster.js';
-import { seededRandom } from '../support/seeded-random.js';
-import { waitFor } from '../support/wait.js';
+import { freePort } from '../../src/cli/lib/processes/children.ts';
+import { QuorateClient } from '../../src/client/index.ts';
+import { streamBackup } from '../../src/client/transport/http-call.ts';
+import { openBackup, saveBackup } from '../../src/manager/backups/file.ts';
+import { restore } from '../../src/manager/bootstrap/restore.ts';
+import type { TaskView } from '../../src/protocol/schemas/tasks.ts';
+import { sleep, systemClock } from '../../src/shared/clock.ts';
+import { fraction, systemRandom } from '../../src/shared/random.ts';
+import { LocalCluster } from '../support/local-cluster.ts';
+import { startManager } from '../support/manager/in-process-cluster.ts';
+import { seededRandom } from '../support/seeded-random.ts';
+import { waitFor } from '../support/wait.ts';
 
 /**
  * Takes backups from random managers of a busy cluster while leaders are killed. Restores each

@@ -1,5 +1,5 @@
-import { type ListParts, PRODUCT, runProgram } from '../runner/checks/part.js';
-import { DOCKER } from '../runner/checks/tools.js';
+import { type ListParts, PRODUCT, runProgram } from '../runner/checks/part.ts';
+import { DOCKER } from '../runner/checks/tools.ts';
 
 const WHOLE_CLUSTER = [...PRODUCT, 'test/chaos', 'test/support/linearizability', 'test/support'];
 

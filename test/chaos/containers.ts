@@ -1,12 +1,12 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { CANNOT_RUN } from '../runner/checks/part.js';
-import { IMAGE, PrivateEngine } from '../support/containers/private-engine.js';
-import { LocalCluster } from '../support/local-cluster.js';
-import { SimRandom } from '../support/simulated/random.js';
+import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.ts';
+import { sleep, systemClock } from '../../src/shared/clock.ts';
+import { CANNOT_RUN } from '../runner/checks/part.ts';
+import { IMAGE, PrivateEngine } from '../support/containers/private-engine.ts';
+import { LocalCluster } from '../support/local-cluster.ts';
+import { SimRandom } from '../support/simulated/random.ts';
 
 /**
  * Containers are started, cancelled and killed while their worker and their engine are killed and

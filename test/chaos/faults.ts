@@ -1,7 +1,7 @@
-import type { LocalCluster } from '../support/local-cluster.js';
-import type { Links } from './links.js';
-import { Pipeline } from './pipeline.js';
-import type { Observed } from './request.js';
+import type { LocalCluster } from '../support/local-cluster.ts';
+import type { Links } from './links.ts';
+import { Pipeline } from './pipeline.ts';
+import type { Observed } from './request.ts';
 
 /**
  * The faults, injected one at a time. None has a fixed duration. Each lasts until it has had its

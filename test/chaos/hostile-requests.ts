@@ -1,8 +1,8 @@
 import type { TSchema } from 'typebox';
-import { type Contract, contracts } from '../../src/protocol/http.js';
-import type { Route } from '../../src/protocol/routes/route.js';
-import { routes } from '../../src/protocol/routes.js';
-import type { Random } from '../../src/shared/random.js';
+import { type Contract, contracts } from '../../src/protocol/http.ts';
+import type { Route } from '../../src/protocol/routes/route.ts';
+import { routes } from '../../src/protocol/routes.ts';
+import type { Random } from '../../src/shared/random.ts';
 
 /**
  * Requests that a buggy or malicious client might send. Each is partly valid, so that its invalid

@@ -1,6 +1,6 @@
 /** Sends random requests and peer frames to a real manager. VISITS says how many. */
-import t from '../support/exact-tap.js';
-import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
+import t from '../support/exact-tap.ts';
+import { MAX_GROWTH_MIB, runHostile } from './hostile.ts';
 
 // Fixed, because not every seed meets each status. `make check ONLY=bad-input MEMBER=random-requests` tries other seeds.
 const seed = Number(process.env['SEED'] ?? 1);

@@ -7,18 +7,18 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/processes/children.js';
-import { encodeFrameHeader, FRAME_TYPES, PREAMBLE } from '../../src/manager/peers/frames.js';
-import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
-import { LocalCluster } from '../support/local-cluster.js';
-import { seededRandom } from '../support/seeded-random.js';
+import type { Child } from '../../src/cli/lib/processes/children.ts';
+import { encodeFrameHeader, FRAME_TYPES, PREAMBLE } from '../../src/manager/peers/frames.ts';
+import { getNewestVersion, VERSIONS } from '../../src/model/versions.ts';
+import { LocalCluster } from '../support/local-cluster.ts';
+import { seededRandom } from '../support/seeded-random.ts';
 import {
   corrupted,
   createRandomSource,
   hostileRequest,
   IDS,
   type RandomSource,
-} from './hostile-requests.js';
+} from './hostile-requests.ts';
 
 export interface HostileReport {
   /** Answers by status. */

@@ -2,8 +2,8 @@
  * Clients call real managers during faults, and the history of their calls must be linearizable. A
  * stranded leader is one that is frozen, and wakes up cut off from the others.
  */
-import t from '../support/exact-tap.js';
-import { runHistory } from './linearizability.js';
+import t from '../support/exact-tap.ts';
+import { runHistory } from './linearizability.ts';
 
 /** This short form has two faults. `make check ONLY=linearizability MEMBER=faults` runs all faults. */
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);

@@ -1,5 +1,5 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import type { LocalManager } from '../../src/cli/lib/processes/children.js';
+import type { LocalManager } from '../../src/cli/lib/processes/children.ts';
 
 /** One proxied connection. */
 interface Proxied {

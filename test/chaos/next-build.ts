@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../support/package-root.js';
+import { packageRoot } from '../support/package-root.ts';
 
 /**
  * Text replacements in the compiled files that add a task field, `trial`, as a later release might.

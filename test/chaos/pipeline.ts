@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net';
 import { type ConnectionOptions, connect } from 'node:tls';
-import { createTrust } from '../../src/client/access/trust.js';
-import { bearer } from '../../src/protocol/token.js';
+import { createTrust } from '../../src/client/access/trust.ts';
+import { bearer } from '../../src/protocol/token.ts';
 
 /**
  * GET requests over one connection with HTTP/1.1 pipelining. A frozen process reads a socket's

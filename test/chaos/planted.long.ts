@@ -5,12 +5,12 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { ask } from '../mutation/check.js';
-import { type Mutant, unit } from '../mutation/mutant.js';
-import { MUTANTS } from '../mutation/mutants.js';
-import { Slot } from '../mutation/slot.js';
-import t from '../support/exact-tap.js';
-import { containing } from '../support/pattern.js';
+import { ask } from '../mutation/check.ts';
+import { type Mutant, unit } from '../mutation/mutant.ts';
+import { MUTANTS } from '../mutation/mutants.ts';
+import { Slot } from '../mutation/slot.ts';
+import t from '../support/exact-tap.ts';
+import { containing } from '../support/pattern.ts';
 
 t.setTimeout(360_000);
 

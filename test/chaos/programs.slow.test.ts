@@ -1,5 +1,5 @@
-import t from '../support/exact-tap.js';
-import { runPrograms } from './programs.js';
+import t from '../support/exact-tap.ts';
+import { runPrograms } from './programs.ts';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const programs = Number(process.env['PROGRAMS'] ?? 25);

@@ -1,10 +1,10 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { LocalCluster } from '../support/local-cluster.js';
-import { SimRandom } from '../support/simulated/random.js';
-import { createWait } from '../support/wait.js';
+import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.ts';
+import { LocalCluster } from '../support/local-cluster.ts';
+import { SimRandom } from '../support/simulated/random.ts';
+import { createWait } from '../support/wait.ts';
 
 /**
  * Runs random process trees on a real worker and ends them in random ways. Checks that no process

@@ -1,13 +1,13 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { QuorateClient } from '../../src/client/index.js';
-import type { ManagerView } from '../../src/protocol/schemas/managers.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { fraction } from '../../src/shared/random.js';
-import { LocalCluster } from '../support/local-cluster.js';
-import { seededRandom } from '../support/seeded-random.js';
-import { waitFor } from '../support/wait.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import type { ManagerView } from '../../src/protocol/schemas/managers.ts';
+import { sleep, systemClock } from '../../src/shared/clock.ts';
+import { fraction } from '../../src/shared/random.ts';
+import { LocalCluster } from '../support/local-cluster.ts';
+import { seededRandom } from '../support/seeded-random.ts';
+import { waitFor } from '../support/wait.ts';
 
 /**
  * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is

@@ -1,7 +1,7 @@
-import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
-import type { RequestResult, Transport } from '../../src/protocol/transport.js';
-import type { Operation } from '../support/linearizability/history.js';
-import type { Pipeline } from './pipeline.js';
+import type { ClusterView } from '../../src/protocol/schemas/cluster.ts';
+import type { RequestResult, Transport } from '../../src/protocol/transport.ts';
+import type { Operation } from '../support/linearizability/history.ts';
+import type { Pipeline } from './pipeline.ts';
 
 /**
  * Sends one request to one manager and records the outcome. There are no retries, which would

@@ -1,7 +1,7 @@
 import { writeSync } from 'node:fs';
-import { openLevelStorage } from '../../storage/level-storage.js';
-import { OPTIONS, seeded } from '../support/storage/builders.js';
-import { draw, modelOf } from '../support/storage/reference-model.js';
+import { openLevelStorage } from '../../storage/level-storage.ts';
+import { OPTIONS, seeded } from '../support/storage/builders.ts';
+import { draw, modelOf } from '../support/storage/reference-model.ts';
 
 /**
  * Writes batches until it is killed, and prints the number of each acknowledged one. With `-` as

@@ -2,8 +2,8 @@
  * A process writes batches to the real storage, and is killed at a random moment of each cycle.
  * `runStorageKill` then reads the storage, and throws if an acknowledged batch is missing.
  */
-import t from '../support/exact-tap.js';
-import { runStorageKill } from './storage-kill.js';
+import t from '../support/exact-tap.ts';
+import { runStorageKill } from './storage-kill.ts';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const cycles = Number(process.env['CYCLES'] ?? 8);

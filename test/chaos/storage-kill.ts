@@ -4,10 +4,10 @@ import { cpSync, existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { fraction, type Random } from '../../src/shared/random.js';
-import { openLevelStorage } from '../../storage/level-storage.js';
-import { OPTIONS, seeded } from '../support/storage/builders.js';
-import { draw, Model, modelOf, picture } from '../support/storage/reference-model.js';
+import { fraction, type Random } from '../../src/shared/random.ts';
+import { openLevelStorage } from '../../storage/level-storage.ts';
+import { OPTIONS, seeded } from '../support/storage/builders.ts';
+import { draw, Model, modelOf, picture } from '../support/storage/reference-model.ts';
 
 /**
  * A child process writes batches and reports the acknowledged ones. It gets SIGKILL at a random

@@ -3,13 +3,13 @@ import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
-import { QuorateClient } from '../../src/client/index.js';
-import { fetchWith } from '../support/e2e/http.js';
-import { packageRoot } from '../support/package-root.js';
-import { waitFor } from '../support/wait.js';
-import type { Stage } from './faults.js';
-import { type HistoryRun, type Phase, runHistory } from './linearizability.js';
-import { makeNextBuild } from './next-build.js';
+import { QuorateClient } from '../../src/client/index.ts';
+import { fetchWith } from '../support/e2e/http.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { waitFor } from '../support/wait.ts';
+import type { Stage } from './faults.ts';
+import { type HistoryRun, type Phase, runHistory } from './linearizability.ts';
+import { makeNextBuild } from './next-build.ts';
 
 /**
  * Runs real managers, workers and CLIs of two builds in one cluster, while clients submit, read and

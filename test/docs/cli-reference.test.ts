@@ -1,9 +1,9 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { renderCliReference } from './cli-reference.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { renderCliReference } from './cli-reference.ts';
 
 // A stored login would change the default of --managers.
 process.env['XDG_CONFIG_HOME'] = devNull;

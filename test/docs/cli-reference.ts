@@ -5,10 +5,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command, Help, Option } from 'commander';
-import { COMMANDS, loadCommand } from '../../src/cli/commands.js';
-import { TUNING_GROUP } from '../../src/cli/lib/config/configuration.js';
-import { markPreview } from '../../src/cli/preview.js';
-import { packageRoot } from '../support/package-root.js';
+import { COMMANDS, loadCommand } from '../../src/cli/commands.ts';
+import { TUNING_GROUP } from '../../src/cli/lib/config/configuration.ts';
+import { markPreview } from '../../src/cli/preview.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 /** Each group has the flags that are the same in these commands, and are in no earlier group. */
 const FLAG_GROUPS = {

@@ -1,4 +1,4 @@
-import type { CliCode } from '../../src/terminal/exit.js';
+import type { CliCode } from '../../src/terminal/exit.ts';
 
 export const SECTIONS = {
   api: 'From a manager',

@@ -1,8 +1,8 @@
 /** Generates the reference of errors from error-table.ts, and compares it with the committed page. */
-import { API_ERRORS, type ErrorCode } from '../../src/protocol/errors.js';
-import t from '../support/exact-tap.js';
-import { ERRORS, SECTIONS } from './error-table.js';
-import { checkPage, formatTable } from './generated.js';
+import { API_ERRORS, type ErrorCode } from '../../src/protocol/errors.ts';
+import t from '../support/exact-tap.ts';
+import { ERRORS, SECTIONS } from './error-table.ts';
+import { checkPage, formatTable } from './generated.ts';
 
 const INTRO = `# Errors
 

@@ -1,11 +1,11 @@
 /** bench/README.md shows the recorded results, and nothing is recorded that it does not show. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { renderSection, SECTION_NAMES, SHOWN_RESULTS } from './figures.js';
-import { checkFile } from './generated.js';
-import { listResults, readResult } from './results.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { renderSection, SECTION_NAMES, SHOWN_RESULTS } from './figures.ts';
+import { checkFile } from './generated.ts';
+import { listResults, readResult } from './results.ts';
 
 /** Matches from `<!-- make docs: NAME -->` up to `<!-- end -->`. Captures the marker and NAME. */
 const GENERATED = /^(<!-- make docs: ([\w-]+) -->\n)[\s\S]*?(?=^<!-- end -->$)/gm;

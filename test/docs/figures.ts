@@ -1,7 +1,7 @@
 /** The tables of bench/README.md. Each row takes one figure from a recorded result. */
-import { number, ratios, type Series, spread } from '../support/report.js';
-import { formatTable } from './generated.js';
-import { listResults, type ResultName, readResult } from './results.js';
+import { number, ratios, type Series, spread } from '../support/report.ts';
+import { formatTable } from './generated.ts';
+import { listResults, type ResultName, readResult } from './results.ts';
 
 /** The cells of a row, apart from its label. */
 interface Figure {

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Test } from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
+import type { Test } from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 /** Fails if the page at `path` differs from `text`. With UPDATE_DOCS=1, rewrites it first. */
 export function checkPage(t: Test, path: string, text: string): void {

@@ -1,9 +1,9 @@
 /** llms.txt is the index of the documentation in the format of https://llmstxt.org. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { checkFile } from './generated.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { checkFile } from './generated.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 

@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Registry } from 'prom-client';
-import t from '../support/exact-tap.js';
-import { InProcessCluster } from '../support/manager/in-process-cluster.js';
-import { packageRoot } from '../support/package-root.js';
-import { setUp } from '../support/worker/helpers.js';
-import { checkPage, formatTable } from './generated.js';
+import t from '../support/exact-tap.ts';
+import { InProcessCluster } from '../support/manager/in-process-cluster.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { setUp } from '../support/worker/helpers.ts';
+import { checkPage, formatTable } from './generated.ts';
 
 t.setTimeout(120_000);
 

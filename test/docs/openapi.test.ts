@@ -1,9 +1,9 @@
-import { createOpenApi } from '../../src/protocol/openapi.js';
-import type { Route } from '../../src/protocol/routes/route.js';
-import { routes } from '../../src/protocol/routes.js';
-import { packageVersion } from '../../src/shared/package.js';
-import t from '../support/exact-tap.js';
-import { checkFile } from './generated.js';
+import { createOpenApi } from '../../src/protocol/openapi.ts';
+import type { Route } from '../../src/protocol/routes/route.ts';
+import { routes } from '../../src/protocol/routes.ts';
+import { packageVersion } from '../../src/shared/package.ts';
+import t from '../support/exact-tap.ts';
+import { checkFile } from './generated.ts';
 
 t.test('the committed OpenAPI document is the one that managers serve', async (t) => {
   // Tabs instead of spaces save about 230 KiB of the package.

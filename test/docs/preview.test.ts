@@ -2,13 +2,13 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { COMMANDS, overview } from '../../src/cli/commands.js';
-import { listFlags } from '../../src/cli/lib/flags/from-options.js';
-import { program } from '../../src/cli/program.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
-import { createOpenApi } from '../../src/protocol/openapi.js';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
+import { COMMANDS, overview } from '../../src/cli/commands.ts';
+import { listFlags } from '../../src/cli/lib/flags/from-options.ts';
+import { program } from '../../src/cli/program.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.ts';
+import { createOpenApi } from '../../src/protocol/openapi.ts';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 

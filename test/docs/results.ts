@@ -1,8 +1,8 @@
 /** The recorded results of bench/results/, as far as bench/README.md shows them. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { packageRoot } from '../support/package-root.js';
-import type { Series } from '../support/report.js';
+import { packageRoot } from '../support/package-root.ts';
+import type { Series } from '../support/report.ts';
 
 const RESULTS_FOLDER = join(packageRoot(), 'bench/results');
 

@@ -1,6 +1,6 @@
-import t from '../support/exact-tap.js';
-import { checkPage } from './generated.js';
-import { renderSdkReference } from './sdk-reference.js';
+import t from '../support/exact-tap.ts';
+import { checkPage } from './generated.ts';
+import { renderSdkReference } from './sdk-reference.ts';
 
 t.test('the SDK reference follows the declarations', async (t) => {
   const { page, undocumented } = renderSdkReference(t.testdir());

@@ -14,8 +14,8 @@ import {
   type Symbol as TsSymbol,
   type Type,
 } from 'typescript/sync';
-import { createOpenApi } from '../../src/protocol/openapi.js';
-import { packageRoot } from '../support/package-root.js';
+import { createOpenApi } from '../../src/protocol/openapi.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const ROOT = packageRoot();
 const SCHEMAS = createOpenApi('').components.schemas;

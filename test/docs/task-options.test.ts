@@ -3,13 +3,13 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Node } from 'typescript/ast';
 import { API, type Project, type Symbol as TsSymbol, type Type } from 'typescript/sync';
-import { documentRow, type Row, type Rows } from '../../src/model/options/option.js';
-import { DEFAULTABLE_ROWS, QUEUE_ROWS } from '../../src/model/options/queue.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
-import { REQUEST_ROWS } from '../../src/model/options/task.js';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { checkFile, formatTable } from './generated.js';
+import { documentRow, type Row, type Rows } from '../../src/model/options/option.ts';
+import { DEFAULTABLE_ROWS, QUEUE_ROWS } from '../../src/model/options/queue.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.ts';
+import { REQUEST_ROWS } from '../../src/model/options/task.ts';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { checkFile, formatTable } from './generated.ts';
 
 /** Matches the lines of the table that follows the page's marker. */
 const GENERATED = /(?<=<!-- Generated from the rows .*-->\n)(?:\|.*\n)*/;

@@ -7,10 +7,10 @@ import {
   type Member,
   PRODUCT,
   runTests,
-} from '../runner/checks/part.js';
-import { DOCKER } from '../runner/checks/tools.js';
-import { listTests } from '../runner/suites.js';
-import { packageRoot } from '../support/package-root.js';
+} from '../runner/checks/part.ts';
+import { DOCKER } from '../runner/checks/tools.ts';
+import { listTests } from '../runner/suites.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const listFiles = (): string[] =>
   listTests('e2e').map((path) => path.slice('test/'.length, -'.js'.length));

@@ -6,9 +6,9 @@ import { join, relative } from 'node:path';
 import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescript/ast';
 import * as is from 'typescript/ast/is';
 import { API, type Project, type Type } from 'typescript/sync';
-import type { ClusterTime, MonotonicTime, WallTime } from '../../src/model/time.js';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../src/model/time.ts';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const root = packageRoot();
 const api = new API({ cwd: root });

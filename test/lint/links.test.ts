@@ -1,8 +1,8 @@
 /** Documents and comments may refer only to files, headings and decisions that exist. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize, relative } from 'node:path';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const root = packageRoot();
 const SKIPPED = ['node_modules', 'dist', '.git', '.out', '.tap'];

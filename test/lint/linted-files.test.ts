@@ -2,10 +2,10 @@
 import { spawnSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { temporary } from '../support/e2e/cluster.js';
-import t, { type Test } from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { needsPackages, PYTHON } from '../support/python.js';
+import { temporary } from '../support/e2e/cluster.ts';
+import t, { type Test } from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { needsPackages, PYTHON } from '../support/python.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 

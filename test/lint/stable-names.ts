@@ -7,14 +7,14 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import type { Checker, Symbol as TsSymbol } from 'typescript/sync';
-import { COMMANDS, loadCommand, PREVIEW_MARK } from '../../src/cli/commands.js';
-import { markPreview } from '../../src/cli/preview.js';
-import { API_ERRORS } from '../../src/protocol/errors.js';
-import { createOpenApi } from '../../src/protocol/openapi.js';
-import { EXIT } from '../../src/terminal/exit.js';
-import { readPythonFiles } from '../../src/worker/shared/assets.js';
-import { commentOf, declarationsOf, isOurs, readPublishedTypes } from '../docs/sdk-reference.js';
-import { packageRoot } from '../support/package-root.js';
+import { COMMANDS, loadCommand, PREVIEW_MARK } from '../../src/cli/commands.ts';
+import { markPreview } from '../../src/cli/preview.ts';
+import { API_ERRORS } from '../../src/protocol/errors.ts';
+import { createOpenApi } from '../../src/protocol/openapi.ts';
+import { EXIT } from '../../src/terminal/exit.ts';
+import { readPythonFiles } from '../../src/worker/shared/assets.ts';
+import { commentOf, declarationsOf, isOurs, readPublishedTypes } from '../docs/sdk-reference.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 export type Name = readonly [owner: string, name: string];
 

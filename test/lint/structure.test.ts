@@ -4,8 +4,8 @@
  */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 const root = packageRoot();
 

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { parse } from 'acorn';
 import { ancestor } from 'acorn-walk';
 import { transformSync } from 'esbuild';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
 
 /** `quorate`, its subcommands, and then flags, placeholders such as NODE, and a value (`\0`). */
 const COMMAND_WITH_VALUE =

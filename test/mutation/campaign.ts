@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { ask, distinct, fileOf, type Verdict } from './check.js';
-import { type Checker, checkerText, type Mutant } from './mutant.js';
-import { applied, Slot } from './slot.js';
+import { ask, distinct, fileOf, type Verdict } from './check.ts';
+import { type Checker, checkerText, type Mutant } from './mutant.ts';
+import { applied, Slot } from './slot.ts';
 
 /** A verdict, with the name of the checker that gave it. */
 export interface Asked extends Verdict {

@@ -1,5 +1,5 @@
-import { explore } from '../simulation/model-check/explore.js';
-import { begin, FAMILIES } from '../simulation/model-check/families.js';
+import { explore } from '../simulation/model-check/explore.ts';
+import { begin, FAMILIES } from '../simulation/model-check/families.ts';
 
 /**
  * A child process of the mutation run. Explores one family with its short budget. The last line of

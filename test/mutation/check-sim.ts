@@ -1,5 +1,5 @@
-import type { ProfileName } from '../simulation/profiles.js';
-import { runSeed } from '../simulation/run.js';
+import type { ProfileName } from '../simulation/profiles.ts';
+import { runSeed } from '../simulation/run.ts';
 
 /**
  * A child process of the mutation run. Runs seeds 1..n of a profile until a checker fails. The last

@@ -2,15 +2,15 @@
 import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../support/package-root.js';
+import { packageRoot } from '../support/package-root.ts';
 import {
   type Checker,
   checkerText,
   type ModelChecker,
   type SimChecker,
   type UnitChecker,
-} from './mutant.js';
-import type { Slot } from './slot.js';
+} from './mutant.ts';
+import type { Slot } from './slot.ts';
 
 export interface Verdict {
   /**

@@ -8,9 +8,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { printTable, progress } from '../support/report.js';
-import { type Campaign, campaign } from './campaign.js';
-import { MUTANTS } from './mutants.js';
+import { printTable, progress } from '../support/report.ts';
+import { type Campaign, campaign } from './campaign.ts';
+import { MUTANTS } from './mutants.ts';
 
 const USAGE = `usage: node dist/test/mutation/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--list]
   --only        mutants whose id contains one of these

@@ -1,4 +1,4 @@
-import type { ProfileName } from '../simulation/profiles.js';
+import type { ProfileName } from '../simulation/profiles.ts';
 
 /** A known bug, as the edits that reintroduce it and the checkers that must detect it. */
 

@@ -6,12 +6,12 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { slow } from '../support/slow.js';
-import { campaign, faultsOf } from './campaign.js';
-import { type Mutant, mutant, unit } from './mutant.js';
-import { MUTANTS } from './mutants.js';
+import t, { type Test } from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { slow } from '../support/slow.ts';
+import { campaign, faultsOf } from './campaign.ts';
+import { type Mutant, mutant, unit } from './mutant.ts';
+import { MUTANTS } from './mutants.ts';
 
 t.setTimeout(300_000);
 

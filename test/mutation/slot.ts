@@ -9,8 +9,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { packageRoot } from '../support/package-root.js';
-import type { Edit, Mutant } from './mutant.js';
+import { packageRoot } from '../support/package-root.ts';
+import type { Edit, Mutant } from './mutant.ts';
 
 /** The compiled tree this runs from: dist, or another outDir. */
 const COMPILED = join(import.meta.dirname, '../..');

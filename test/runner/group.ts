@@ -3,8 +3,8 @@ import { realpathSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import t from '../support/exact-tap.js';
-import { FILE_ENDED, formatFile, type Outcome } from './reporter.js';
+import t from '../support/exact-tap.ts';
+import { FILE_ENDED, formatFile, type Outcome } from './reporter.ts';
 
 // Tests compare paths, and on macOS the temporary directory lies behind a link.
 if (realpathSync(tmpdir()) !== tmpdir()) process.env['TMPDIR'] = realpathSync(tmpdir());

@@ -1,8 +1,8 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { GroupFile } from './group.js';
-import { LEFT_OUT } from './reporter.js';
-import { listTests } from './suites.js';
+import type { GroupFile } from './group.ts';
+import { LEFT_OUT } from './reporter.ts';
+import { listTests } from './suites.ts';
 
 /**
  * Writes dist/groups, the files that `make test` and `npx tap` run. The parts `integration` and

@@ -2,9 +2,9 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../support/exact-tap.js';
-import { packageRoot } from '../support/package-root.js';
-import { LEFT_OUT } from './reporter.js';
+import t from '../support/exact-tap.ts';
+import { packageRoot } from '../support/package-root.ts';
+import { LEFT_OUT } from './reporter.ts';
 
 /**
  * A failed `make test` ends with the failed tests and their errors, because a truncated log keeps

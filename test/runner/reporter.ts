@@ -9,7 +9,7 @@
 import { relative } from 'node:path';
 import type { TestEvent } from 'node:test/reporters';
 import { inspect, stripVTControlCharacters } from 'node:util';
-import { lacksRequiredTool } from './required-tools.js';
+import { lacksRequiredTool } from './required-tools.ts';
 
 /** The most lines shown of an error, and of the stderr before it. */
 const MAX_LINES = 30;

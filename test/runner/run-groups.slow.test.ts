@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from '../support/exact-tap.js';
+import t, { type Test } from '../support/exact-tap.ts';
 
 const locate = (name: string): string => JSON.stringify(import.meta.resolve(name));
 const HEADER = `import t from ${locate('../support/exact-tap.js')}; import { slow } from ${locate('../support/slow.js')};`;

@@ -7,7 +7,7 @@ import { statSync } from 'node:fs';
 import { run } from 'node:test';
 import type { TestEvent } from 'node:test/reporters';
 import pLimit from 'p-limit';
-import report, { FILE_ENDED } from './reporter.js';
+import report, { FILE_ENDED } from './reporter.ts';
 
 /** Three processes keep two cores busy, because many tests wait for timers and disks. */
 const PROCESSES = 3;

@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../support/package-root.js';
+import { packageRoot } from '../support/package-root.ts';
 
 /**
  * Where a test file runs. `quick` is `make test`; the others are parts of `make check`:

@@ -1,7 +1,7 @@
 /** Sums up and prints the results of a campaign, which is a run of many seeds. */
 
-import type { ProfileName } from './profiles.js';
-import { type RunResult, replayCommand } from './run.js';
+import type { ProfileName } from './profiles.ts';
+import { type RunResult, replayCommand } from './run.ts';
 
 /** Sums over many seeds. */
 export class RunTotals {

@@ -7,7 +7,7 @@ import {
   REPLICATION,
   runProgram,
   runTests,
-} from '../runner/checks/part.js';
+} from '../runner/checks/part.ts';
 
 const SIMULATED = [
   ...REPLICATION,

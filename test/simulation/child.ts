@@ -1,5 +1,5 @@
-import type { Reply, Task } from './pool.js';
-import { runSeed } from './run.js';
+import type { Reply, Task } from './pool.ts';
+import { runSeed } from './run.ts';
 
 /** A child process of a campaign. Runs the seeds it receives, one at a time. */
 process.on('message', (message) => {

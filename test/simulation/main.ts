@@ -2,11 +2,11 @@
 
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { getSeeds } from '../support/simulated/seeds.js';
-import { failureText, RunTotals, summary } from './campaign.js';
-import { deal, getRunners } from './pool.js';
-import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.js';
-import { DEFAULT_FAULTS_MS } from './run.js';
+import { getSeeds } from '../support/simulated/seeds.ts';
+import { failureText, RunTotals, summary } from './campaign.ts';
+import { deal, getRunners } from './pool.ts';
+import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.ts';
+import { DEFAULT_FAULTS_MS } from './run.ts';
 
 /** A campaign with at least this much virtual time must cover every expected event. */
 const FULL_COVERAGE_MS = 3 * 3_600_000;

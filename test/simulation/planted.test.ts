@@ -1,10 +1,10 @@
-import type { Storage, StorageBatch } from '../../storage/storage.js';
-import t from '../support/exact-tap.js';
-import { slow } from '../support/slow.js';
-import type { Plan } from './profiles.js';
-import { runSeed } from './run.js';
-import type { Planted } from './world/box.js';
-import type { World } from './world/world.js';
+import type { Storage, StorageBatch } from '../../storage/storage.ts';
+import t from '../support/exact-tap.ts';
+import { slow } from '../support/slow.ts';
+import type { Plan } from './profiles.ts';
+import { runSeed } from './run.ts';
+import type { Planted } from './world/box.ts';
+import type { World } from './world/world.ts';
 
 /**
  * Tests the checkers by planting bugs in a manager's storage, messages and handlers. One of the

@@ -2,8 +2,8 @@
 
 import { type ChildProcess, fork } from 'node:child_process';
 import { join } from 'node:path';
-import { SimFailure } from '../support/simulated/failure.js';
-import { type RunOptions, type RunResult, runSeed } from './run.js';
+import { SimFailure } from '../support/simulated/failure.ts';
+import { type RunOptions, type RunResult, runSeed } from './run.ts';
 
 /**
  * The options sent to a child process. Planted bugs are excluded because functions cannot be

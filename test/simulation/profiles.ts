@@ -1,10 +1,10 @@
 /** A profile is a mix of faults. A plan is everything that a seed decides before its run starts. */
 
-import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js';
-import type { Versions } from '../../src/model/versions.js';
-import type { Handlers } from '../../src/worker/index.js';
-import { SimRandom } from '../support/simulated/random.js';
-import type { Process } from '../support/simulated/scheduler.js';
+import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.ts';
+import type { Versions } from '../../src/model/versions.ts';
+import type { Handlers } from '../../src/worker/index.ts';
+import { SimRandom } from '../support/simulated/random.ts';
+import type { Process } from '../support/simulated/scheduler.ts';
 
 export const PROFILE_NAMES = [
   'exclusive',

@@ -1,12 +1,12 @@
 /** The run of one seed: faults under load, then the heal, then the final checks of settle.ts. */
 
-import { SimFailure, toFailure } from '../support/simulated/failure.js';
-import { SimRandom } from '../support/simulated/random.js';
-import { getPlan, type Plan, type ProfileName } from './profiles.js';
-import { settle } from './settle.js';
-import type { Planted } from './world/box.js';
-import { Nemesis } from './world/nemesis.js';
-import { World } from './world/world.js';
+import { SimFailure, toFailure } from '../support/simulated/failure.ts';
+import { SimRandom } from '../support/simulated/random.ts';
+import { getPlan, type Plan, type ProfileName } from './profiles.ts';
+import { settle } from './settle.ts';
+import type { Planted } from './world/box.ts';
+import { Nemesis } from './world/nemesis.ts';
+import { World } from './world/world.ts';
 
 export interface RunOptions {
   readonly profile?: ProfileName | null;

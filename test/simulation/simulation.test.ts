@@ -6,18 +6,18 @@
  * interest occurred. `planted` wraps a part of each manager, such as its storage.
  */
 
-import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
-import t from '../support/exact-tap.js';
-import { SimFailure } from '../support/simulated/failure.js';
-import { SimRandom } from '../support/simulated/random.js';
-import { Scheduler } from '../support/simulated/scheduler.js';
-import { getSeeds } from '../support/simulated/seeds.js';
-import { isQuick, slow } from '../support/slow.js';
-import { failureText, RunTotals, SOMETIMES } from './campaign.js';
-import { RaftChecker } from './checkers/raft.js';
-import type { Plan } from './profiles.js';
-import { runSeed } from './run.js';
-import { OrderedStream } from './world/network.js';
+import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.ts';
+import t from '../support/exact-tap.ts';
+import { SimFailure } from '../support/simulated/failure.ts';
+import { SimRandom } from '../support/simulated/random.ts';
+import { Scheduler } from '../support/simulated/scheduler.ts';
+import { getSeeds } from '../support/simulated/seeds.ts';
+import { isQuick, slow } from '../support/slow.ts';
+import { failureText, RunTotals, SOMETIMES } from './campaign.ts';
+import { RaftChecker } from './checkers/raft.ts';
+import type { Plan } from './profiles.ts';
+import { runSeed } from './run.ts';
+import { OrderedStream } from './world/network.ts';
 
 // These tests only compute, so their duration depends on the machine. The runner catches a hang.
 t.setTimeout(0);

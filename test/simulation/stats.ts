@@ -1,4 +1,4 @@
-import type { WorkloadStats } from './workload.js';
+import type { WorkloadStats } from './workload.ts';
 
 /** The counters of one run, summed over a campaign. */
 export interface WorldStats {

@@ -1,9 +1,9 @@
-import type { Task } from '../../src/model/task.js';
-import { SimRandom } from '../support/simulated/random.js';
-import { getPlan, type Plan } from './profiles.js';
-import type { WorkInput } from './workload.js';
-import type { Planted, SimManager } from './world/box.js';
-import { World } from './world/world.js';
+import type { Task } from '../../src/model/task.ts';
+import { SimRandom } from '../support/simulated/random.ts';
+import { getPlan, type Plan } from './profiles.ts';
+import type { WorkInput } from './workload.ts';
+import type { Planted, SimManager } from './world/box.ts';
+import { World } from './world/world.ts';
 
 const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 

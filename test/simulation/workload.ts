@@ -3,24 +3,24 @@ import {
   QuorateError,
   TasksRejectedError,
   WaitTimeoutError,
-} from '../../src/client/index.js';
-import { toWallTime } from '../../src/model/dates.js';
-import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import type { Transport } from '../../src/protocol/transport.js';
-import { sleep } from '../../src/shared/clock.js';
-import { fail, SimFailure } from '../support/simulated/failure.js';
-import { SimRandom } from '../support/simulated/random.js';
-import type { Process } from '../support/simulated/scheduler.js';
-import { canonical } from './checkers/ledger.js';
-import { MailerWorkload } from './probation/mailers.js';
-import { drawLimiter, drawQueueSettings, LIMITED_QUEUES, SHARED_QUEUE } from './queues/settings.js';
-import { DeploymentWorkload } from './services/deployments.js';
-import { ServiceWorkload, silenceWorker } from './services/services.js';
-import { StepWorkload } from './steps/steps.js';
-import { exclusiveProgram } from './tasks/programs.js';
-import { GraphWorkload } from './workflows/graphs.js';
-import { TEAM } from './world/calls.js';
-import type { World } from './world/world.js';
+} from '../../src/client/index.ts';
+import { toWallTime } from '../../src/model/dates.ts';
+import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.ts';
+import type { Transport } from '../../src/protocol/transport.ts';
+import { sleep } from '../../src/shared/clock.ts';
+import { fail, SimFailure } from '../support/simulated/failure.ts';
+import { SimRandom } from '../support/simulated/random.ts';
+import type { Process } from '../support/simulated/scheduler.ts';
+import { canonical } from './checkers/ledger.ts';
+import { MailerWorkload } from './probation/mailers.ts';
+import { drawLimiter, drawQueueSettings, LIMITED_QUEUES, SHARED_QUEUE } from './queues/settings.ts';
+import { DeploymentWorkload } from './services/deployments.ts';
+import { ServiceWorkload, silenceWorker } from './services/services.ts';
+import { StepWorkload } from './steps/steps.ts';
+import { exclusiveProgram } from './tasks/programs.ts';
+import { GraphWorkload } from './workflows/graphs.ts';
+import { TEAM } from './world/calls.ts';
+import type { World } from './world/world.ts';
 
 /** The input of the `work` handler that every worker has. */
 export interface WorkInput {

@@ -1,4 +1,4 @@
-import { isListening } from '../../src/cli/lib/config/agents.js';
+import { isListening } from '../../src/cli/lib/config/agents.ts';
 
 const DEFAULT_PORTS = [7101, 7102, 7103];
 

@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from './package-root.js';
+import { packageRoot } from './package-root.ts';
 
 /**
  * The pages of docs/ and the skill for coding agents, as paths from the root. The decisions are left

@@ -1,6 +1,6 @@
 /** The assertions of exact-tap.ts fail where tap's own would pass. */
-import t, { Test } from './exact-tap.js';
-import { containing, findMismatches } from './pattern.js';
+import t, { Test } from './exact-tap.ts';
+import { containing, findMismatches } from './pattern.ts';
 
 /** Runs the assertion in a test of its own, whose result does not count. */
 async function passes(assertion: (t: Test) => unknown): Promise<boolean> {

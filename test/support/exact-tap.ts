@@ -11,7 +11,7 @@
  * structure.test.ts forbids the other loose assertions.
  */
 import { Assertions } from '@tapjs/asserts';
-import { findMismatches } from './pattern.js';
+import { findMismatches } from './pattern.ts';
 
 export { default, Test } from 'tap';
 

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from './package-root.js';
+import { packageRoot } from './package-root.ts';
 
 /**
  * The folder with the newest `node` of a release, fetched from npm once and kept in .out; null if

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { temporary } from './e2e/cluster.js';
-import type { Test } from './exact-tap.js';
-import { packageRoot } from './package-root.js';
+import { temporary } from './e2e/cluster.ts';
+import type { Test } from './exact-tap.ts';
+import { packageRoot } from './package-root.ts';
 
 /**
  * Commits these paths of the checkout to a temporary repository, and returns its URL for npm and

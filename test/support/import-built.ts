@@ -1,7 +1,7 @@
 /** Loads internal modules from a built clone, which may be this build or the previous release. */
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type * as Harness from './services/service-cluster.js';
+import type * as Harness from './services/service-cluster.ts';
 
 /** `name` is the module's path below src/, without an extension. */
 export const importBuilt = <Module extends object>(root: string, name: string): Promise<Module> =>

@@ -11,10 +11,10 @@ import {
   type LocalManager,
   MAIN,
   managerArgs,
-} from '../../src/cli/lib/processes/children.js';
-import { QuorateClient } from '../../src/client/index.js';
-import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
+} from '../../src/cli/lib/processes/children.ts';
+import { QuorateClient } from '../../src/client/index.ts';
+import type { ClusterView } from '../../src/protocol/schemas/cluster.ts';
+import { sleep, systemClock } from '../../src/shared/clock.ts';
 
 export interface LocalClusterOptions {
   readonly managers: number;

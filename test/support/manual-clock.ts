@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Clock, Timer } from '../../src/shared/clock.js';
+import type { Clock, Timer } from '../../src/shared/clock.ts';
 
 /**
  * The clock for tests: time moves only when the test moves it. `soon` uses the real event loop.

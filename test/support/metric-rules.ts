@@ -5,8 +5,8 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Test } from './exact-tap.js';
-import { packageRoot } from './package-root.js';
+import type { Test } from './exact-tap.ts';
+import { packageRoot } from './package-root.ts';
 
 const SUFFIXES: { readonly [type: string]: RegExp } = {
   histogram: /_(bucket|sum|count)$/,

@@ -1,9 +1,9 @@
 /** Puts this build in the place of the package that the pages install, whatever its name is. */
 import { mkdirSync, symlinkSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { packageName, packageVersion } from '../../src/shared/package.js';
-import { flattenPackageName } from '../../src/shared/package-name.js';
-import { packageRoot } from './package-root.js';
+import { packageName, packageVersion } from '../../src/shared/package.ts';
+import { flattenPackageName } from '../../src/shared/package-name.ts';
+import { packageRoot } from './package-root.ts';
 
 /** The name of the file that `npm pack` writes. */
 export const PACKED_FILE = `${flattenPackageName(packageName())}-${packageVersion()}.tgz`;

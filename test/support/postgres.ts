@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { treeCpuMs } from './cpu-time.js';
-import { end, freePorts, remove, start, temporary, waitFor } from './processes.js';
+import { treeCpuMs } from './cpu-time.ts';
+import { end, freePorts, remove, start, temporary, waitFor } from './processes.ts';
 
 const ROOT = '/usr/lib/postgresql';
 

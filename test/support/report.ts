@@ -7,8 +7,8 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { cpus, loadavg } from 'node:os';
 import { basename, join } from 'node:path';
 import Table from 'cli-table3';
-import { packageRoot } from './package-root.js';
-import { cpuTimes, stolenShare } from './stolen.js';
+import { packageRoot } from './package-root.ts';
+import { cpuTimes, stolenShare } from './stolen.ts';
 
 const cpuAtStart = cpuTimes();
 

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/shared/random.js';
+import type { Random } from '../../src/shared/random.ts';
 
 /** A deterministic generator (mulberry32). */
 export function seededRandom(seed: number): Random {

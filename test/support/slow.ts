@@ -3,8 +3,8 @@
  * their file is run directly, as mutants and `make test-file` do.
  */
 import { basename, dirname } from 'node:path';
-import { LEFT_OUT } from '../runner/reporter.js';
-import t, { type Test } from './exact-tap.js';
+import { LEFT_OUT } from '../runner/reporter.ts';
+import t, { type Test } from './exact-tap.ts';
 
 type Body = (t: Test) => unknown;
 type Options = { readonly timeout?: number; readonly skip?: string | boolean };

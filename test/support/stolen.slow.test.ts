@@ -1,7 +1,7 @@
 /** How the benchmarks find out that other work is using the machine. */
 
-import t from './exact-tap.js';
-import { atRest, type CpuTimes, cpuTimes, stolenShare } from './stolen.js';
+import t from './exact-tap.ts';
+import { atRest, type CpuTimes, cpuTimes, stolenShare } from './stolen.ts';
 
 /**
  * A fake /proc/stat. Its columns are user, nice, system, idle, iowait, irq, softirq, steal, guest

@@ -3,11 +3,11 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Agent } from 'undici';
-import { Remote } from '../../../test/support/processes.js';
-import { limitCpu } from '../cpu-limit.js';
-import { findLongestStallMs, WATCHED } from '../fleet.js';
-import type { FleetCommand } from '../fleet-load.js';
-import { script } from '../sides.js';
+import { Remote } from '../../../test/support/processes.ts';
+import { limitCpu } from '../cpu-limit.ts';
+import { findLongestStallMs, WATCHED } from '../fleet.ts';
+import type { FleetCommand } from '../fleet-load.ts';
+import { script } from '../sides.ts';
 
 const MANAGER_CORE = 0;
 const LOAD_CORE = 1;
@@ -25,10 +25,10 @@ export async function startCluster(
   root: string,
   fleet: { readonly script: string; readonly workers: number; readonly slots: number },
 ) {
-  const { QuorateProcesses }: typeof import('../quorate.js') = await import(
+  const { QuorateProcesses }: typeof import('../quorate.ts') = await import(
     script(root, 'quorate.js')
   );
-  const { QuorateClient }: typeof import('../../../src/client/index.js') = await import(
+  const { QuorateClient }: typeof import('../../../src/client/index.ts') = await import(
     join(root, 'dist/lib/client.js')
   );
 

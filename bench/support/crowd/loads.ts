@@ -1,12 +1,12 @@
 /** The loads of bench/crowd.ts. Each trial runs in a process of its own. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Pool } from 'undici';
-import { routes } from '../../../src/protocol/routes.js';
-import { serve } from '../../../test/support/processes.js';
-import { series } from '../../../test/support/report.js';
-import { MAX_STALL_MS } from '../fleet.js';
-import { script } from '../sides.js';
-import { type CrowdCluster, POLL_MS, startCluster } from './cluster.js';
+import { routes } from '../../../src/protocol/routes.ts';
+import { serve } from '../../../test/support/processes.ts';
+import { series } from '../../../test/support/report.ts';
+import { MAX_STALL_MS } from '../fleet.ts';
+import { script } from '../sides.ts';
+import { type CrowdCluster, POLL_MS, startCluster } from './cluster.ts';
 
 export interface Trial {
   readonly load: string;

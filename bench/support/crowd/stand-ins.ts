@@ -7,11 +7,11 @@
  */
 import { once } from 'node:events';
 import { WebSocket } from 'ws';
-import type { Problem } from '../../../src/protocol/errors.js';
-import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
-import { type LeaderInfo, WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.js';
-import { serve } from '../../../test/support/processes.js';
-import type { FleetCommand } from '../fleet-load.js';
+import type { Problem } from '../../../src/protocol/errors.ts';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.ts';
+import { type LeaderInfo, WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.ts';
+import { serve } from '../../../test/support/processes.ts';
+import type { FleetCommand } from '../fleet-load.ts';
 
 const HEARTBEAT_MS = 1500;
 const RETRY_MS = 500;

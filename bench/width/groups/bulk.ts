@@ -1,7 +1,7 @@
 /** Changes of many tasks at once. */
 import assert from 'node:assert/strict';
-import type { Job, Queue } from '../bull.js';
-import { bullmq, type Group, type Measure, type Yardstick } from '../rows.js';
+import type { Job, Queue } from '../bull.ts';
+import { bullmq, type Group, type Measure, type Yardstick } from '../rows.ts';
 
 type State = 'pending' | 'delayed' | 'failed';
 

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { statSync } from 'node:fs';
-import type { HandlerContext } from '../../../src/index.js';
-import type { Job } from '../bull.js';
+import type { HandlerContext } from '../../../src/index.ts';
+import type { Job } from '../bull.ts';
 import {
   bullmq,
   expectLines,
@@ -13,7 +13,7 @@ import {
   withPrepared,
   type Yardstick,
   yardstick,
-} from '../rows.js';
+} from '../rows.ts';
 
 const LINE_BYTES = 100;
 const PAGE_LINES = 10_000;

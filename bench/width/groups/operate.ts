@@ -1,6 +1,6 @@
 /** Backups, restores, the check of the state, and a new manager. */
-import { end, freePorts } from '../../../test/support/processes.js';
-import { echo, type Group, type Measure, until, yardstick } from '../rows.js';
+import { end, freePorts } from '../../../test/support/processes.ts';
+import { echo, type Group, type Measure, until, yardstick } from '../rows.ts';
 
 /** The manager changes its files meanwhile, which tar reports. */
 const TAR = 'tar c m0 2>/dev/null';

@@ -1,7 +1,7 @@
 /** Lists, searches, single tasks and events. */
 import assert from 'node:assert/strict';
-import { must } from '../../../src/model/util/invariant.js';
-import type { Queue } from '../bull.js';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { Queue } from '../bull.ts';
 import {
   countLines,
   type Group,
@@ -11,8 +11,8 @@ import {
   repeat,
   withPrepared,
   type Yardstick,
-} from '../rows.js';
-import type { Site } from '../site.js';
+} from '../rows.ts';
+import type { Site } from '../site.ts';
 
 async function work(input: Order): Promise<{ sent: string }> {
   if (input.order % 10 === 7) throw new Error(`order ${input.order} has no address`);

@@ -1,7 +1,7 @@
 /** Waiting for results, small and large, from handlers, threads and Python processes. */
 import { createHash } from 'node:crypto';
-import type { HandlerContext } from '../../../src/index.js';
-import type { Bull } from '../bull.js';
+import type { HandlerContext } from '../../../src/index.ts';
+import type { Bull } from '../bull.ts';
 import {
   echo,
   type Group,
@@ -14,7 +14,7 @@ import {
   withPrepared,
   type Yardstick,
   yardstick,
-} from '../rows.js';
+} from '../rows.ts';
 
 /** 512 KiB that compress about as well as real JSON does. */
 const ROWS = times(4096, (id) => ({

@@ -1,6 +1,6 @@
 /** A cluster with many queues, schedules and nodes. */
 import assert from 'node:assert/strict';
-import type { Queue } from '../bull.js';
+import type { Queue } from '../bull.ts';
 import {
   bullmq,
   echo,
@@ -11,7 +11,7 @@ import {
   times,
   withPrepared,
   yardstick,
-} from '../rows.js';
+} from '../rows.ts';
 
 /** The most queues, and the most schedules, that one manifest may have. */
 const MAX_APPLIED = 1000;

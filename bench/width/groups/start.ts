@@ -1,9 +1,9 @@
 /** The start of a process, of a client and of a command. */
 import { readFileSync } from 'node:fs';
-import { freePorts } from '../../../test/support/processes.js';
-import { PEERS_FOLDER } from '../bull.js';
-import { bullmq, type Group, type Row, repeat, until, yardstick } from '../rows.js';
-import { PYTHON, type Site } from '../site.js';
+import { freePorts } from '../../../test/support/processes.ts';
+import { PEERS_FOLDER } from '../bull.ts';
+import { bullmq, type Group, type Row, repeat, until, yardstick } from '../rows.ts';
+import { PYTHON, type Site } from '../site.ts';
 
 const FIRST_SUBMIT = `
 import { QuorateClient } from 'LIB/client.js';

@@ -10,8 +10,8 @@ import {
   orderLines,
   times,
   type Yardstick,
-} from '../rows.js';
-import { Site } from '../site.js';
+} from '../rows.ts';
+import { Site } from '../site.ts';
 
 const toRequest = (name: string, at: number): object => ({
   run: { type: 'handler', name, input: order(at) },

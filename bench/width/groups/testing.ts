@@ -1,7 +1,7 @@
 /** The test cluster, in which users test their handlers. */
 import assert from 'node:assert/strict';
-import type { QuorateClient } from '../../../src/index.js';
-import type * as Testing from '../../../src/testing/index.js';
+import type { QuorateClient } from '../../../src/index.ts';
+import type * as Testing from '../../../src/testing/index.ts';
 import {
   bullmq,
   echo,
@@ -11,7 +11,7 @@ import {
   repeat,
   type Yardstick,
   yardstick,
-} from '../rows.js';
+} from '../rows.ts';
 
 const ONE_TEST = `
 import { createTestCluster } from 'LIB/testing.js';

@@ -1,6 +1,6 @@
 /** Workflows and arrays. */
 import assert from 'node:assert/strict';
-import { bullmq, echo, expectLines, type Group, order, times, until, yardstick } from '../rows.js';
+import { bullmq, echo, expectLines, type Group, order, times, until, yardstick } from '../rows.ts';
 
 const fanInInPython = (size: number): string => `
 tasks = [{"id": f"t{at}", "name": "echo", "input": order(at)} for at in range(${size})]

@@ -1,27 +1,27 @@
 /** `quorate agent` runs a manager and a worker together, and takes the flags of both. */
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
-import { isWindows } from '../../../system/platform.js';
-import { readAccess } from '../../agent/files.js';
-import { parseEndpoint } from '../../shared/endpoint.js';
-import { EXIT, formatError, invalidConfig, toExitCode } from '../../terminal/exit.js';
+import { isWindows } from '../../../system/platform.ts';
+import { readAccess } from '../../agent/files.ts';
+import { parseEndpoint } from '../../shared/endpoint.ts';
+import { EXIT, formatError, invalidConfig, toExitCode } from '../../terminal/exit.ts';
 import {
   continueOnOutputError,
   failWith,
   guardOutput,
   printResult,
-} from '../../terminal/output.js';
-import { readJoinCredentials } from '../../terminal/token-file.js';
-import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
-import { isRestartSignal } from '../../worker/signals.js';
-import { registerAgent } from '../lib/config/agents.js';
-import { configurable } from '../lib/config/configuration.js';
-import { type NodeFlags, parseNodeFlags } from '../lib/flags/worker.js';
-import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/processes/lifetime.js';
-import { serviceManager } from '../lib/processes/sd-notify.js';
-import { serveAgent, WorkerProcess } from '../lib/processes/worker-process.js';
-import * as manager from './manager.js';
-import * as worker from './worker.js';
+} from '../../terminal/output.ts';
+import { readJoinCredentials } from '../../terminal/token-file.ts';
+import { chooseExecUser } from '../../worker/executors/exec/exec-user.ts';
+import { isRestartSignal } from '../../worker/signals.ts';
+import { registerAgent } from '../lib/config/agents.ts';
+import { configurable } from '../lib/config/configuration.ts';
+import { type NodeFlags, parseNodeFlags } from '../lib/flags/worker.ts';
+import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/processes/lifetime.ts';
+import { serviceManager } from '../lib/processes/sd-notify.ts';
+import { serveAgent, WorkerProcess } from '../lib/processes/worker-process.ts';
+import * as manager from './manager.ts';
+import * as worker from './worker.ts';
 
 type Flags = manager.Flags & NodeFlags;
 
@@ -82,8 +82,8 @@ function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
 
 /** For `quorate config check`. */
 export async function check(flags: Flags): Promise<string> {
-  const { toAgentFlags } = await import('../../agent/settings.js');
-  const { parseManagerOptions } = await import('../../manager/options.js');
+  const { toAgentFlags } = await import('../../agent/settings.ts');
+  const { parseManagerOptions } = await import('../../manager/options.ts');
   const { name, at, directory } = parseManagerOptions(await toAgentFlags(flags)).settings;
   const work = worker.describeWork(parseWorkerFlags(flags).options, flags);
   return `Agent ${name} serves ${at.api}, ${work}. Its data is in ${directory}.`;
@@ -96,8 +96,8 @@ export function serveWorker(): void {
   continueOnOutputError('the worker keeps running', 'own');
   serveAgent(async (setup, flags: Flags) => {
     const { options, files } = parseWorkerFlags(flags);
-    const { InProcessWorker } = await import('../../agent/worker.js');
-    const { stderrLogger } = await import('../../shared/logger.js');
+    const { InProcessWorker } = await import('../../agent/worker.ts');
+    const { stderrLogger } = await import('../../shared/logger.ts');
     const handlers = await worker.loadHandlerFiles(files, flags);
     return new InProcessWorker(
       setup,
@@ -129,10 +129,10 @@ async function serve(
   const token = readJoinToken(flags);
 
   // These modules are slow to load, so they are loaded only after the flags have been checked.
-  const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
-  const { stderrLogger } = await import('../../shared/logger.js');
-  const { InProcessWorker } = await import('../../agent/worker.js');
-  const { enterWorkerGroup } = await import('../../worker/executors/exec/limits.js');
+  const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.ts');
+  const { stderrLogger } = await import('../../shared/logger.ts');
+  const { InProcessWorker } = await import('../../agent/worker.ts');
+  const { enterWorkerGroup } = await import('../../worker/executors/exec/limits.ts');
 
   // Limits for programs work only if this process enters its control group before it has children.
   if (options.exec) enterWorkerGroup();

@@ -1,30 +1,30 @@
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import type { ApplicationView } from '../../client/resources/applications.js';
-import { shell } from '../../model/text/shell.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { DeploymentView } from '../../protocol/schemas/deployments.js';
-import { describeChanges, describeTarget } from '../../protocol/text/deployments.js';
-import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
+import type { Client } from '../../client/client.ts';
+import type { ApplicationView } from '../../client/resources/applications.ts';
+import { shell } from '../../model/text/shell.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
+import { describeChanges, describeTarget } from '../../protocol/text/deployments.ts';
+import { EXIT, ExitError, formatError } from '../../terminal/exit.ts';
 import {
   formatTime,
   printJson,
   printList,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
+} from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   forEachId,
   withClient,
-} from '../lib/command.js';
-import { parseId, parseInteger, parseOptional } from '../lib/flags/parse.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
-import { followDeployment, printSummary } from './deployment.js';
-import { addRolloutOptions, parseRolloutFlags, type RolloutFlags } from './rollout.js';
+} from '../lib/command.ts';
+import { parseId, parseInteger, parseOptional } from '../lib/flags/parse.ts';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.ts';
+import { followDeployment, printSummary } from './deployment.ts';
+import { addRolloutOptions, parseRolloutFlags, type RolloutFlags } from './rollout.ts';
 
 type RollbackFlags = ClusterFlags & RolloutFlags & { readonly to?: string };
 

@@ -1,26 +1,26 @@
 import { realpathSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { toLocalName } from '../../model/application.js';
-import { formatDifference, formatValue } from '../../model/text/differences.js';
-import { shell } from '../../model/text/shell.js';
-import type { ApplyResult } from '../../protocol/schemas/services.js';
-import { systemClock } from '../../shared/clock.js';
-import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
-import { failWith, print, printJson, printStderr } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
-import type { DefinitionFile } from '../lib/config/definition-file.js';
-import { refuseRenamedIds } from '../lib/config/renamed-ids.js';
-import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
-import { followDeployment, type Part, printSummary } from './deployment.js';
+import type { Client } from '../../client/client.ts';
+import { toLocalName } from '../../model/application.ts';
+import { formatDifference, formatValue } from '../../model/text/differences.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ApplyResult } from '../../protocol/schemas/services.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.ts';
+import { failWith, print, printJson, printStderr } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.ts';
+import type { DefinitionFile } from '../lib/config/definition-file.ts';
+import { refuseRenamedIds } from '../lib/config/renamed-ids.ts';
+import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.ts';
+import { followDeployment, type Part, printSummary } from './deployment.ts';
 import {
   addRolloutOptions,
   createProgressPrinter,
   followRollout,
   parseRolloutFlags,
   type RolloutFlags,
-} from './rollout.js';
+} from './rollout.ts';
 
 /** What the file does to one service, queue, schedule or volume. */
 type Change = ApplyResult['changes'][number];
@@ -65,8 +65,8 @@ export const command = (): Command =>
       if (path !== undefined)
         throw new UsageError('--schema applies no file: leave out one of them');
 
-      const { ManifestSchema } = await import('../../protocol/schemas/services.js');
-      const { formatFileSchema } = await import('../lib/config/file-schema.js');
+      const { ManifestSchema } = await import('../../protocol/schemas/services.ts');
+      const { formatFileSchema } = await import('../lib/config/file-schema.ts');
       print(formatFileSchema(ManifestSchema));
     } else if (path === undefined) throw new UsageError('name a file: quorate apply FILE');
     else await apply(path, flags);
@@ -74,8 +74,8 @@ export const command = (): Command =>
 
 async function apply(path: string, flags: Flags): Promise<void> {
   const timeoutMs = parseRolloutFlags(flags);
-  const { DefinitionFile } = await import('../lib/config/definition-file.js');
-  const { ManifestSchema } = await import('../../protocol/schemas/services.js');
+  const { DefinitionFile } = await import('../lib/config/definition-file.ts');
+  const { ManifestSchema } = await import('../../protocol/schemas/services.ts');
   const file = new DefinitionFile(path, { variables: process.env, schema: ManifestSchema });
   if (file.takenFromDotEnv.size > 0)
     printStderr(`taken from .env: ${[...file.takenFromDotEnv].join(', ')}`);

@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
-import type { EventAction } from '../../model/event-types.js';
-import type { AuditEvent } from '../../protocol/schemas/events.js';
-import { colorizeState, formatTime, printStderr } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { resolveSince } from '../lib/cluster-clock.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseId, parseLimit, parseOptional } from '../lib/flags/parse.js';
-import { printFirst, toListLimit } from '../lib/list-command.js';
-import { column, formatItems } from '../lib/text/table.js';
+import type { EventAction } from '../../model/event-types.ts';
+import type { AuditEvent } from '../../protocol/schemas/events.ts';
+import { colorizeState, formatTime, printStderr } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { resolveSince } from '../lib/cluster-clock.ts';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.ts';
+import { omitUndefined, parseId, parseLimit, parseOptional } from '../lib/flags/parse.ts';
+import { printFirst, toListLimit } from '../lib/list-command.ts';
+import { column, formatItems } from '../lib/text/table.ts';
 
 interface Flags extends ClusterFlags {
   readonly since?: string;

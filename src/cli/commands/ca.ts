@@ -1,19 +1,19 @@
 import { X509Certificate } from 'node:crypto';
 import type { Command } from 'commander';
-import { computeFingerprint } from '../../client/access/fetch-ca.js';
-import type { Client } from '../../client/client.js';
-import { parseToken } from '../../protocol/token.js';
-import { UsageError } from '../../terminal/exit.js';
-import { printList } from '../../terminal/output.js';
-import type { Credentials } from '../../terminal/token-file.js';
+import { computeFingerprint } from '../../client/access/fetch-ca.ts';
+import type { Client } from '../../client/client.ts';
+import { parseToken } from '../../protocol/token.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { printList } from '../../terminal/output.ts';
+import type { Credentials } from '../../terminal/token-file.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   resolveTarget,
   withClient,
-} from '../lib/command.js';
-import { column, formatItems } from '../lib/text/table.js';
+} from '../lib/command.ts';
+import { column, formatItems } from '../lib/text/table.ts';
 
 export function command(): Command {
   const ca = createListCommand(

@@ -1,12 +1,12 @@
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { must } from '../../model/util/invariant.js';
-import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { colorizeState, printResult } from '../../terminal/output.js';
-import { tryRead } from '../lib/command.js';
-import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.js';
-import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.js';
+import type { Client } from '../../client/client.ts';
+import { must } from '../../model/util/invariant.ts';
+import { MAX_BULK_IDS } from '../../protocol/routes/tasks.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { colorizeState, printResult } from '../../terminal/output.ts';
+import { tryRead } from '../lib/command.ts';
+import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.ts';
+import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.ts';
 
 const CONCURRENT_CANCELS = 64;
 

@@ -1,12 +1,12 @@
 import { type Command, Option } from 'commander';
-import type { AlertCode } from '../../model/alert.js';
-import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN, type ChannelFormat } from '../../model/channel.js';
-import { shell } from '../../model/text/shell.js';
-import type { ChannelView, DeliveryView } from '../../protocol/schemas/channels.js';
-import { readTextFile } from '../../shared/text-file.js';
-import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
-import { formatTime, printList, printResult } from '../../terminal/output.js';
-import { readSecret } from '../lib/access/read-secret.js';
+import type { AlertCode } from '../../model/alert.ts';
+import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN, type ChannelFormat } from '../../model/channel.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ChannelView, DeliveryView } from '../../protocol/schemas/channels.ts';
+import { readTextFile } from '../../shared/text-file.ts';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
+import { formatTime, printList, printResult } from '../../terminal/output.ts';
+import { readSecret } from '../lib/access/read-secret.ts';
 import {
   type ClusterFlags,
   collect,
@@ -14,9 +14,9 @@ import {
   createListCommand,
   forEachId,
   withClient,
-} from '../lib/command.js';
-import { parseDurationFlag } from '../lib/flags/parse.js';
-import { column, formatItems } from '../lib/text/table.js';
+} from '../lib/command.ts';
+import { parseDurationFlag } from '../lib/flags/parse.ts';
+import { column, formatItems } from '../lib/text/table.ts';
 
 interface AddFlags extends ClusterFlags {
   readonly format: ChannelFormat;

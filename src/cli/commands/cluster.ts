@@ -1,14 +1,14 @@
 import { Command, Option } from 'commander';
-import { shell } from '../../model/text/shell.js';
-import { UsageError } from '../../terminal/exit.js';
-import { type NextKey, nextKeyOption } from '../../terminal/next-key.js';
-import { continueOnOutputError } from '../../terminal/output.js';
-import { readCredentials } from '../../terminal/token-file.js';
-import { recoveryKeyOption } from '../lib/access/recovery-key.js';
-import { collect } from '../lib/command.js';
-import { listSettings } from '../lib/config/configuration.js';
-import { confirm } from '../lib/confirm.js';
-import { parseDurationFlag } from '../lib/flags/parse.js';
+import { shell } from '../../model/text/shell.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { type NextKey, nextKeyOption } from '../../terminal/next-key.ts';
+import { continueOnOutputError } from '../../terminal/output.ts';
+import { readCredentials } from '../../terminal/token-file.ts';
+import { recoveryKeyOption } from '../lib/access/recovery-key.ts';
+import { collect } from '../lib/command.ts';
+import { listSettings } from '../lib/config/configuration.ts';
+import { confirm } from '../lib/confirm.ts';
+import { parseDurationFlag } from '../lib/flags/parse.ts';
 
 interface Flags {
   readonly create?: boolean;
@@ -129,7 +129,7 @@ const apply = (): Command =>
         replaceDisks: flags.replaceDisk ?? [],
       };
       const file = await loadClusterFile(path);
-      const { applyCluster } = await import('../../installer/apply.js');
+      const { applyCluster } = await import('../../installer/apply.ts');
       await applyCluster(file, options);
     });
 
@@ -166,7 +166,7 @@ const install = (): Command =>
         replaceDisk: flags.replaceDisk === true,
       };
       const file = await loadClusterFile(path);
-      const { installMachine } = await import('../../installer/install.js');
+      const { installMachine } = await import('../../installer/install.ts');
       await installMachine(file, name, options);
     });
 
@@ -178,7 +178,7 @@ const login = (): Command =>
     .argument('<file>', 'the same file as for quorate cluster apply')
     .action(async (path: string) => {
       const file = await loadClusterFile(path);
-      const { logInToCluster } = await import('../../installer/apply.js');
+      const { logInToCluster } = await import('../../installer/apply.ts');
       await logInToCluster(file);
     });
 
@@ -225,12 +225,12 @@ function prepareRun({ create, timeout }: Flags) {
 export async function listKnownSettings() {
   const keysOf = (module: { command(): Command }) =>
     listSettings(module.command()).map(({ key }) => key);
-  const manager = keysOf(await import('./manager.js'));
-  const worker = keysOf(await import('./worker.js'));
+  const manager = keysOf(await import('./manager.ts'));
+  const worker = keysOf(await import('./worker.ts'));
   return { manager, worker, agent: [...new Set([...manager, ...worker])] };
 }
 
 async function loadClusterFile(path: string) {
-  const { readClusterFile } = await import('../../installer/cluster-file.js');
+  const { readClusterFile } = await import('../../installer/cluster-file.ts');
   return readClusterFile(path, await listKnownSettings());
 }

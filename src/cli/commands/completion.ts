@@ -1,5 +1,5 @@
 import { Argument, Command } from 'commander';
-import { print } from '../../terminal/output.js';
+import { print } from '../../terminal/output.ts';
 
 /**
  * Each script passes the line up to the cursor to `quorate __complete` (complete.ts), and evaluates

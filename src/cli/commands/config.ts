@@ -1,15 +1,15 @@
 import { Command, Option } from 'commander';
-import { nearest } from '../../protocol/did-you-mean.js';
-import { parseToken } from '../../protocol/token.js';
-import { print, printList, printStderr } from '../../terminal/output.js';
-import { jsonOption } from '../lib/command.js';
+import { nearest } from '../../protocol/did-you-mean.ts';
+import { parseToken } from '../../protocol/token.ts';
+import { print, printList, printStderr } from '../../terminal/output.ts';
+import { jsonOption } from '../lib/command.ts';
 import {
   listSettings,
   loadConfiguration,
   type ResolvedConfig,
   type Setting,
-} from '../lib/config/configuration.js';
-import { column, formatItems } from '../lib/text/table.js';
+} from '../lib/config/configuration.ts';
+import { column, formatItems } from '../lib/text/table.ts';
 
 /** The module of a process that has a configuration. */
 interface ProcessModule {
@@ -18,9 +18,9 @@ interface ProcessModule {
   check(flags: object): Promise<string>;
 }
 const PROCESSES = {
-  manager: (): Promise<ProcessModule> => import('./manager.js'),
-  worker: (): Promise<ProcessModule> => import('./worker.js'),
-  agent: (): Promise<ProcessModule> => import('./agent.js'),
+  manager: (): Promise<ProcessModule> => import('./manager.ts'),
+  worker: (): Promise<ProcessModule> => import('./worker.ts'),
+  agent: (): Promise<ProcessModule> => import('./agent.ts'),
 };
 type Kind = keyof typeof PROCESSES;
 const KINDS = Object.keys(PROCESSES) as Kind[];

@@ -1,17 +1,17 @@
 import { spawn } from 'node:child_process';
 import type { Command } from 'commander';
-import { UsageError } from '../../terminal/exit.js';
-import { isTerminal, printResult } from '../../terminal/output.js';
+import { UsageError } from '../../terminal/exit.ts';
+import { isTerminal, printResult } from '../../terminal/output.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   resolveTarget,
   withClient,
-} from '../lib/command.js';
-import { DashboardProxy } from '../lib/dashboard-proxy.js';
-import { parseInteger } from '../lib/flags/parse.js';
-import { findOtherManagers } from '../lib/other-managers.js';
-import { untilStopped } from '../lib/processes/lifetime.js';
+} from '../lib/command.ts';
+import { DashboardProxy } from '../lib/dashboard-proxy.ts';
+import { parseInteger } from '../lib/flags/parse.ts';
+import { findOtherManagers } from '../lib/other-managers.ts';
+import { untilStopped } from '../lib/processes/lifetime.ts';
 
 interface Flags extends ClusterFlags {
   readonly port: string;

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
-import { checkDeleteByFilter } from '../../protocol/owed-undos.js';
-import { createBulkCommand } from '../lib/tasks/selection.js';
+import { checkDeleteByFilter } from '../../protocol/owed-undos.ts';
+import { createBulkCommand } from '../lib/tasks/selection.ts';
 
 export const command = (): Command =>
   createBulkCommand({

@@ -4,22 +4,22 @@
  * only to inform the user, so a failure to read them never changes the outcome.
  */
 
-import type { Client } from '../../client/client.js';
-import { DeploymentError } from '../../client/services/deployment.js';
-import { formatRelease } from '../../model/text/differences.js';
-import { shell } from '../../model/text/shell.js';
-import type { DeploymentView } from '../../protocol/schemas/deployments.js';
-import type { ServiceView } from '../../protocol/schemas/services.js';
-import { systemClock } from '../../shared/clock.js';
-import { printStderr } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { tryRead } from '../lib/command.js';
+import type { Client } from '../../client/client.ts';
+import { DeploymentError } from '../../client/services/deployment.ts';
+import { formatRelease } from '../../model/text/differences.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
+import type { ServiceView } from '../../protocol/schemas/services.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { printStderr } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { tryRead } from '../lib/command.ts';
 import {
   createProgressPrinter,
   listProbationRemarks,
   listRemarks,
   printOutput,
-} from './rollout.js';
+} from './rollout.ts';
 
 type Change = DeploymentView['changes'][number];
 /** A service or a schedule. */

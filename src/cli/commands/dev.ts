@@ -3,27 +3,27 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Command, Option } from 'commander';
-import { createDirectory, openFailed } from '../../../storage/directory.js';
-import { replaceFileSync } from '../../../storage/files.js';
-import { lockAgainstCleaner } from '../../../system/cleaner-lock.js';
-import { isWindows } from '../../../system/platform.js';
-import { isServing } from '../../agent/files.js';
-import type { QuorateClient } from '../../client/index.js';
-import { type Alert, isSameAlert } from '../../model/alert.js';
-import { pluralize } from '../../model/text/counts.js';
-import { shell } from '../../model/text/shell.js';
-import type { ClusterView } from '../../protocol/schemas/cluster.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { packageRoot } from '../../shared/package.js';
-import { tryParseObject } from '../../shared/try-read.js';
-import { currentContext } from '../../terminal/contexts.js';
+import { createDirectory, openFailed } from '../../../storage/directory.ts';
+import { replaceFileSync } from '../../../storage/files.ts';
+import { lockAgainstCleaner } from '../../../system/cleaner-lock.ts';
+import { isWindows } from '../../../system/platform.ts';
+import { isServing } from '../../agent/files.ts';
+import type { QuorateClient } from '../../client/index.ts';
+import { type Alert, isSameAlert } from '../../model/alert.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ClusterView } from '../../protocol/schemas/cluster.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { packageRoot } from '../../shared/package.ts';
+import { tryParseObject } from '../../shared/try-read.ts';
+import { currentContext } from '../../terminal/contexts.ts';
 import {
   EXIT,
   ExitError,
   formatErrorMessage,
   invalidConfig,
   UsageError,
-} from '../../terminal/exit.js';
+} from '../../terminal/exit.ts';
 import {
   colorize,
   continueOnOutputError,
@@ -32,11 +32,11 @@ import {
   print,
   printJson,
   printStderr,
-} from '../../terminal/output.js';
-import { DEFAULT_MANAGERS } from '../lib/command.js';
-import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
-import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
-import { parseInteger } from '../lib/flags/parse.js';
+} from '../../terminal/output.ts';
+import { DEFAULT_MANAGERS } from '../lib/command.ts';
+import { findLocalAgents, findRunningAgents } from '../lib/config/agents.ts';
+import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.ts';
+import { parseInteger } from '../lib/flags/parse.ts';
 import {
   allocateManagers,
   asChild,
@@ -44,9 +44,9 @@ import {
   formatExit,
   type LocalManager,
   managerArgs,
-} from '../lib/processes/children.js';
-import { formatOwnCommand, untilStopped } from '../lib/processes/lifetime.js';
-import { formatAlert } from '../lib/text/describe.js';
+} from '../lib/processes/children.ts';
+import { formatOwnCommand, untilStopped } from '../lib/processes/lifetime.ts';
+import { formatAlert } from '../lib/text/describe.ts';
 
 interface Flags {
   managers: string;
@@ -223,7 +223,7 @@ class DevCluster {
     await this.#startManagers(members);
 
     const addresses = members.map((member) => member.address);
-    const { QuorateClient } = await import('../../client/index.js');
+    const { QuorateClient } = await import('../../client/index.ts');
     this.#client = new QuorateClient({ managers: addresses });
     const view = await this.#waitForLeader(this.#client);
     if (view === null || this.#ending) return;
@@ -236,7 +236,7 @@ class DevCluster {
     void this.#watch(this.#client, view);
 
     if (this.#flags.demo !== true) return;
-    const { runDemo } = await import('../lib/demo/demo.js');
+    const { runDemo } = await import('../lib/demo/demo.ts');
     void runDemo(this.#client, this.#demo.signal, ({ message }) =>
       this.report('notice', `notice  the demo tries again: ${message}`, { notice: message }),
     );

@@ -1,12 +1,12 @@
 import type { Command } from 'commander';
-import type { EventType } from '../../model/event-types.js';
-import { formatPreemptor } from '../../model/tasks/preemption.js';
-import type { EventView } from '../../protocol/events.js';
-import { colorizeState, formatTime, printResult } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { resolveSince } from '../lib/cluster-clock.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseId, parseOptional } from '../lib/flags/parse.js';
+import type { EventType } from '../../model/event-types.ts';
+import { formatPreemptor } from '../../model/tasks/preemption.ts';
+import type { EventView } from '../../protocol/events.ts';
+import { colorizeState, formatTime, printResult } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { resolveSince } from '../lib/cluster-clock.ts';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.ts';
+import { omitUndefined, parseId, parseOptional } from '../lib/flags/parse.ts';
 
 interface Flags extends ClusterFlags {
   readonly follow?: boolean;

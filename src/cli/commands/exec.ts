@@ -1,13 +1,13 @@
 /** `quorate services exec` runs a command in an instance of a service. */
 import { constants } from 'node:os';
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
-import { continueOnOutputError, printJson, printStderr } from '../../terminal/output.js';
-import { resolveId } from '../lib/application-names.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseId, parseOptional } from '../lib/flags/parse.js';
+import type { Client } from '../../client/client.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { EXIT, ExitError, formatError } from '../../terminal/exit.ts';
+import { continueOnOutputError, printJson, printStderr } from '../../terminal/output.ts';
+import { resolveId } from '../lib/application-names.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseId, parseOptional } from '../lib/flags/parse.ts';
 
 interface Flags extends ClusterFlags {
   readonly instance?: string;

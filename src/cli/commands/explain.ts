@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { colorize, colorizeState, printResult } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseId } from '../lib/flags/parse.js';
-import { formatTable } from '../lib/text/table.js';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import { colorize, colorizeState, printResult } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseId } from '../lib/flags/parse.ts';
+import { formatTable } from '../lib/text/table.ts';
 
 export const command = (): Command =>
   createClusterCommand(

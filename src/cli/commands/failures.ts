@@ -1,10 +1,10 @@
 /** `quorate failures` groups tasks by their errors. A fingerprint identifies each group. */
 import { type Command, Option } from 'commander';
-import type { Client } from '../../client/client.js';
-import type { ErrorGroupList, FailureFilter } from '../../client/task-calls.js';
-import type { ErrorGroup, FailureCount } from '../../model/tasks/error-groups.js';
-import { pluralize } from '../../model/text/counts.js';
-import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import type { Client } from '../../client/client.ts';
+import type { ErrorGroupList, FailureFilter } from '../../client/task-calls.ts';
+import type { ErrorGroup, FailureCount } from '../../model/tasks/error-groups.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
 import {
   formatCount,
   formatDuration,
@@ -12,21 +12,21 @@ import {
   print,
   printJson,
   printStderr,
-} from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { parseLimit } from '../lib/flags/parse.js';
-import { refuseFlags, refuseRepeats } from '../lib/flags/unused-flags.js';
+} from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.ts';
+import { parseLimit } from '../lib/flags/parse.ts';
+import { refuseFlags, refuseRepeats } from '../lib/flags/unused-flags.ts';
 import {
   checkFilter,
   createKindOption,
   type FilterFlags,
   resolveFilter,
-} from '../lib/tasks/filter.js';
-import { applyToMatches } from '../lib/tasks/selection.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
-import { RETRY } from './retry.js';
+} from '../lib/tasks/filter.ts';
+import { applyToMatches } from '../lib/tasks/selection.ts';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.ts';
+import { RETRY } from './retry.ts';
 
 interface Flags
   extends ClusterFlags,

@@ -1,14 +1,14 @@
 import { Command } from 'commander';
-import { createInitialCa } from '../../manager/bootstrap/keyring.js';
-import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.js';
-import { shell } from '../../model/text/shell.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
-import { printResult } from '../../terminal/output.js';
-import { outOption } from '../../terminal/token-file.js';
-import { withFirstCredentials } from '../lib/access/first-credentials.js';
-import { recoveryKeyOption } from '../lib/access/recovery-key.js';
-import { jsonOption } from '../lib/command.js';
+import { createInitialCa } from '../../manager/bootstrap/keyring.ts';
+import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.ts';
+import { shell } from '../../model/text/shell.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { systemRandom } from '../../shared/random.ts';
+import { printResult } from '../../terminal/output.ts';
+import { outOption } from '../../terminal/token-file.ts';
+import { withFirstCredentials } from '../lib/access/first-credentials.ts';
+import { recoveryKeyOption } from '../lib/access/recovery-key.ts';
+import { jsonOption } from '../lib/command.ts';
 
 interface Flags {
   readonly dataDir: string;

@@ -1,16 +1,16 @@
 import { Command } from 'commander';
-import { getStartCommand } from '../../agent/files.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import { writeJoinToken } from '../../manager/bootstrap/enter-cluster.js';
-import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-intent.js';
-import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
-import { shell } from '../../model/text/shell.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
-import { printResult } from '../../terminal/output.js';
-import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.js';
-import { jsonOption } from '../lib/command.js';
-import { parseManagerAddresses } from '../lib/flags/parse.js';
+import { getStartCommand } from '../../agent/files.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import { writeJoinToken } from '../../manager/bootstrap/enter-cluster.ts';
+import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-intent.ts';
+import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.ts';
+import { shell } from '../../model/text/shell.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { systemRandom } from '../../shared/random.ts';
+import { printResult } from '../../terminal/output.ts';
+import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.ts';
+import { jsonOption } from '../lib/command.ts';
+import { parseManagerAddresses } from '../lib/flags/parse.ts';
 
 interface Flags {
   readonly dataDir: string;

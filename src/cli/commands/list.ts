@@ -1,14 +1,14 @@
 import { type Command, Option } from 'commander';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { printResult, printStderr } from '../../terminal/output.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
-import { type ClusterFlags, createListCommand, tryRead, withClient } from '../lib/command.js';
-import { parseId, parseLimit } from '../lib/flags/parse.js';
-import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
-import { printFirst, toListLimit } from '../lib/list-command.js';
-import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/tasks/filter.js';
-import { formatTaskDetail, formatTaskTable } from '../lib/text/describe.js';
-import { describeUsage } from '../lib/text/resource-usage.js';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { printResult, printStderr } from '../../terminal/output.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
+import { type ClusterFlags, createListCommand, tryRead, withClient } from '../lib/command.ts';
+import { parseId, parseLimit } from '../lib/flags/parse.ts';
+import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.ts';
+import { printFirst, toListLimit } from '../lib/list-command.ts';
+import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/tasks/filter.ts';
+import { formatTaskDetail, formatTaskTable } from '../lib/text/describe.ts';
+import { describeUsage } from '../lib/text/resource-usage.ts';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';

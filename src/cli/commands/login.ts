@@ -1,31 +1,31 @@
 /** `quorate login` stores the addresses and the token of a cluster. A stored login is a context. */
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { Client } from '../../client/client.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import { pluralize } from '../../model/text/counts.js';
-import { withSystemCa } from '../../protocol/token.js';
+import { Client } from '../../client/client.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { withSystemCa } from '../../protocol/token.ts';
 import {
   type Contexts,
   readContexts,
   saveContext,
   writeContexts,
-} from '../../terminal/contexts.js';
-import { UsageError } from '../../terminal/exit.js';
-import { print, printList, printResult } from '../../terminal/output.js';
+} from '../../terminal/contexts.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { print, printList, printResult } from '../../terminal/output.ts';
 import {
   baseUrlFor,
   readCredentials,
   systemCaOption,
   tokenFileOption,
-} from '../../terminal/token-file.js';
-import { findTunnel, jsonOption, openTunnel, requestTimeoutOption } from '../lib/command.js';
-import { isDataDirectory, requireAccess } from '../lib/config/agents.js';
-import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/flags/parse.js';
-import { CONNECTION_FLAGS, refuseFlags } from '../lib/flags/unused-flags.js';
-import { ListCommand } from '../lib/list-command.js';
-import { findOtherManagers } from '../lib/other-managers.js';
-import { column, formatItems } from '../lib/text/table.js';
+} from '../../terminal/token-file.ts';
+import { findTunnel, jsonOption, openTunnel, requestTimeoutOption } from '../lib/command.ts';
+import { isDataDirectory, requireAccess } from '../lib/config/agents.ts';
+import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/flags/parse.ts';
+import { CONNECTION_FLAGS, refuseFlags } from '../lib/flags/unused-flags.ts';
+import { ListCommand } from '../lib/list-command.ts';
+import { findOtherManagers } from '../lib/other-managers.ts';
+import { column, formatItems } from '../lib/text/table.ts';
 
 interface Flags {
   readonly context?: string;

@@ -1,6 +1,6 @@
 import { Command } from 'commander';
-import { readContexts } from '../../terminal/contexts.js';
-import { removeContext } from './login.js';
+import { readContexts } from '../../terminal/contexts.ts';
+import { removeContext } from './login.ts';
 
 export const command = (): Command =>
   new Command('logout')

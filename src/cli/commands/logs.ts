@@ -1,26 +1,26 @@
 /** `quorate logs` prints the output of a task. `run` and `services logs` reuse parts of it. */
 import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { MAX_SPLIT_CHARACTER_BYTES } from '../../client/tasks/held-tail.js';
-import type { LogChunk, LogOptions } from '../../client/tasks/logs.js';
-import { pluralize } from '../../model/text/counts.js';
-import { shell } from '../../model/text/shell.js';
-import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
-import { colorize, isStdoutCaptured, printJson, printStderr } from '../../terminal/output.js';
-import { parseSince } from '../lib/cluster-clock.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseId, parseInteger } from '../lib/flags/parse.js';
-import { LogGaps } from '../lib/tasks/log-gaps.js';
-import { formatLineTime } from '../lib/tasks/log-lines.js';
-import { printStream } from '../lib/tasks/print-stream.js';
+import type { Client } from '../../client/client.ts';
+import { MAX_SPLIT_CHARACTER_BYTES } from '../../client/tasks/held-tail.ts';
+import type { LogChunk, LogOptions } from '../../client/tasks/logs.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
+import { colorize, isStdoutCaptured, printJson, printStderr } from '../../terminal/output.ts';
+import { parseSince } from '../lib/cluster-clock.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseId, parseInteger } from '../lib/flags/parse.ts';
+import { LogGaps } from '../lib/tasks/log-gaps.ts';
+import { formatLineTime } from '../lib/tasks/log-lines.ts';
+import { printStream } from '../lib/tasks/print-stream.ts';
 import {
   createLinePrinter,
   describeGaps,
   type LogPrinter,
   WorkflowLogs,
-} from '../lib/workflows/logs.js';
-import { followWorkflow } from '../lib/workflows/progress.js';
+} from '../lib/workflows/logs.ts';
+import { followWorkflow } from '../lib/workflows/progress.ts';
 
 export interface TimeFlags {
   readonly since?: string;

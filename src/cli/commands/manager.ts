@@ -1,25 +1,25 @@
 /** `quorate manager` runs a manager until it is stopped. manager/options.ts checks its flags. */
 import { Command, Option } from 'commander';
-import type { ManagerOptions } from '../../manager/options.js';
+import type { ManagerOptions } from '../../manager/options.ts';
 import {
   DEFAULT_LIMITS,
   DEFAULT_TASK_RETENTION_MS,
   DEFAULT_TIMING,
   formatDurationFlag,
   toFlag,
-} from '../../manager/shared/config.js';
-import { ExitError, formatError, toExitCode } from '../../terminal/exit.js';
-import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
-import { readCredentials, tokenFileOption } from '../../terminal/token-file.js';
-import { collect } from '../lib/command.js';
+} from '../../manager/shared/config.ts';
+import { ExitError, formatError, toExitCode } from '../../terminal/exit.ts';
+import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.ts';
+import { readCredentials, tokenFileOption } from '../../terminal/token-file.ts';
+import { collect } from '../lib/command.ts';
 import {
   addServiceOptions,
   configurable,
   type ServiceFlags,
   TUNING_GROUP,
-} from '../lib/config/configuration.js';
-import { type ShutdownReason, stopWithin } from '../lib/processes/lifetime.js';
-import { serviceManager } from '../lib/processes/sd-notify.js';
+} from '../lib/config/configuration.ts';
+import { type ShutdownReason, stopWithin } from '../lib/processes/lifetime.ts';
+import { serviceManager } from '../lib/processes/sd-notify.ts';
 
 export type Flags = ManagerOptions & ServiceFlags & { readonly tokenFile?: string };
 
@@ -183,9 +183,9 @@ function addTuningOptions(manager: Command): void {
 
 /** For `quorate config check`: makes all checks of the manager that need no network. */
 export async function check(flags: Flags): Promise<string> {
-  const { parseManagerOptions } = await import('../../manager/options.js');
-  const { withMemberName } = await import('../../manager/stored-name.js');
-  const { inspectDirectory } = await import('../../manager/bootstrap/enter-cluster.js');
+  const { parseManagerOptions } = await import('../../manager/options.ts');
+  const { withMemberName } = await import('../../manager/stored-name.ts');
+  const { inspectDirectory } = await import('../../manager/bootstrap/enter-cluster.ts');
   const { settings, expected } = parseManagerOptions(await withMemberName(flags));
   await inspectDirectory(settings, {
     expected,
@@ -205,11 +205,11 @@ async function serve(
   // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError('the manager keeps running', 'own');
   // The manager is slow to load, so it is loaded only after the flags have been checked.
-  const { openManager } = await import('../../manager/open.js');
-  (await import('../../manager/heap-growth.js')).limitHeapGrowth();
+  const { openManager } = await import('../../manager/open.ts');
+  (await import('../../manager/heap-growth.ts')).limitHeapGrowth();
 
   const service = serviceManager();
-  const { stderrLogger } = await import('../../shared/logger.js');
+  const { stderrLogger } = await import('../../shared/logger.ts');
   const manager = await openManager(flags, {
     logger: (name) => stderrLogger(flags.logLevel, { manager: name }),
     stop: stopped,

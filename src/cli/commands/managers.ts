@@ -1,12 +1,12 @@
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { shell } from '../../model/text/shell.js';
-import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
-import { formatManagerRole } from '../../protocol/text/managers.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { updateContextManagers } from '../../terminal/contexts.js';
-import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.js';
+import type { Client } from '../../client/client.ts';
+import { shell } from '../../model/text/shell.ts';
+import { type ErrorCode, QuorateError } from '../../protocol/errors.ts';
+import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.ts';
+import { formatManagerRole } from '../../protocol/text/managers.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { updateContextManagers } from '../../terminal/contexts.ts';
+import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.ts';
 import {
   failWith,
   formatDuration,
@@ -14,17 +14,17 @@ import {
   printList,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
-import { baseUrlFor } from '../../terminal/token-file.js';
+} from '../../terminal/output.ts';
+import { baseUrlFor } from '../../terminal/token-file.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   resolveTarget,
   withClient,
-} from '../lib/command.js';
-import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/flags/parse.js';
-import { column, formatItems, numberColumn } from '../lib/text/table.js';
+} from '../lib/command.ts';
+import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/flags/parse.ts';
+import { column, formatItems, numberColumn } from '../lib/text/table.ts';
 
 const POLL_MS = 200;
 

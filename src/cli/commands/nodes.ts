@@ -1,10 +1,10 @@
 import { type Command, Option } from 'commander';
-import type { Client } from '../../client/client.js';
-import { describeImmovableInstance, waitUntilDrained } from '../../client/drain-node.js';
-import { NODE_ORDERS, type NodeOrder } from '../../model/nodes/sort-order.js';
-import { pluralize } from '../../model/text/counts.js';
-import type { NodeView } from '../../protocol/schemas/nodes.js';
-import { systemClock } from '../../shared/clock.js';
+import type { Client } from '../../client/client.ts';
+import { describeImmovableInstance, waitUntilDrained } from '../../client/drain-node.ts';
+import { NODE_ORDERS, type NodeOrder } from '../../model/nodes/sort-order.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import type { NodeView } from '../../protocol/schemas/nodes.ts';
+import { systemClock } from '../../shared/clock.ts';
 import {
   continueOnOutputError,
   formatMemory,
@@ -14,8 +14,8 @@ import {
   printList,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
+} from '../../terminal/output.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
 import {
   CHANGES_STAY,
   type ClusterFlags,
@@ -24,11 +24,11 @@ import {
   createListCommand,
   forEachId,
   withClient,
-} from '../lib/command.js';
-import { parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.js';
-import { refuseFlags } from '../lib/flags/unused-flags.js';
-import { formatRunTimes } from '../lib/queues/task-times.js';
-import { formatNodeFailures, formatNodeTable } from '../lib/text/describe.js';
+} from '../lib/command.ts';
+import { parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.ts';
+import { refuseFlags } from '../lib/flags/unused-flags.ts';
+import { formatRunTimes } from '../lib/queues/task-times.ts';
+import { formatNodeFailures, formatNodeTable } from '../lib/text/describe.ts';
 
 interface ListFlags extends ClusterFlags {
   readonly text?: string;

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import type { PausesResponse } from '../../protocol/schemas/cluster.js';
-import { formatTime, print, printJson } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import type { PausesResponse } from '../../protocol/schemas/cluster.ts';
+import { formatTime, print, printJson } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
 
 /** Creates the commands `pause` and `resume`. */
 export const createPauseCommand = (name: 'pause' | 'resume', description: string): Command =>

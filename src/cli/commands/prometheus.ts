@@ -1,20 +1,20 @@
 import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import type { Client } from '../../client/client.js';
-import { getSocketPath } from '../../client/transport/unix-socket.js';
-import { shell } from '../../model/text/shell.js';
-import { packageRoot } from '../../shared/package.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import { updateContextManagers } from '../../terminal/contexts.js';
-import { UsageError } from '../../terminal/exit.js';
-import { printResult } from '../../terminal/output.js';
-import { createTokenFile } from '../../terminal/token-file.js';
+import type { Client } from '../../client/client.ts';
+import { getSocketPath } from '../../client/transport/unix-socket.ts';
+import { shell } from '../../model/text/shell.ts';
+import { packageRoot } from '../../shared/package.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import { updateContextManagers } from '../../terminal/contexts.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { printResult } from '../../terminal/output.ts';
+import { createTokenFile } from '../../terminal/token-file.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   resolveTarget,
   withClient,
-} from '../lib/command.js';
+} from '../lib/command.ts';
 
 const CONFIGURATION = 'prometheus.yml';
 const TUNNEL_CONFIGURATION = 'prometheus-ssh.yml';

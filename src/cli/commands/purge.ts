@@ -1,13 +1,13 @@
 import { type Command, Option } from 'commander';
-import { FINISHED_STATES } from '../../model/task.js';
-import { pluralize } from '../../model/text/counts.js';
-import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
-import { printResult } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.js';
-import { refuseRepeats } from '../lib/flags/unused-flags.js';
-import { createKindOption } from '../lib/tasks/filter.js';
-import { ProgressBar } from '../lib/text/progress-bar.js';
+import { FINISHED_STATES } from '../../model/task.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import type { PurgeFilter } from '../../protocol/schemas/tasks.ts';
+import { printResult } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.ts';
+import { refuseRepeats } from '../lib/flags/unused-flags.ts';
+import { createKindOption } from '../lib/tasks/filter.ts';
+import { ProgressBar } from '../lib/text/progress-bar.ts';
 
 interface Flags extends ClusterFlags, PurgeFilter {
   readonly olderThan: string;

@@ -1,14 +1,14 @@
 /** What the subcommands of `quorate queues` do if --group narrows them to one group. */
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { QUEUE_ROWS } from '../../model/options/queue.js';
-import { NO_LIMITS } from '../../model/queue.js';
-import type { GroupView, QueueView } from '../../protocol/schemas/queues.js';
-import { formatResume } from '../../protocol/text/queues.js';
-import { UsageError } from '../../terminal/exit.js';
-import { printStderr } from '../../terminal/output.js';
-import { parseFlags } from '../lib/flags/from-options.js';
-import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.js';
+import type { Client } from '../../client/client.ts';
+import { QUEUE_ROWS } from '../../model/options/queue.ts';
+import { NO_LIMITS } from '../../model/queue.ts';
+import type { GroupView, QueueView } from '../../protocol/schemas/queues.ts';
+import { formatResume } from '../../protocol/text/queues.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { printStderr } from '../../terminal/output.ts';
+import { parseFlags } from '../lib/flags/from-options.ts';
+import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.ts';
 
 export interface GroupAction {
   /** The description of --group. */

@@ -5,21 +5,21 @@
  */
 
 import { type Command, Option } from 'commander';
-import type { Client } from '../../client/client.js';
-import { formatOptions } from '../../model/options/option.js';
-import { QUEUE_ROWS } from '../../model/options/queue.js';
-import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.js';
-import { formatExactDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
+import type { Client } from '../../client/client.ts';
+import { formatOptions } from '../../model/options/option.ts';
+import { QUEUE_ROWS } from '../../model/options/queue.ts';
+import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.ts';
+import { formatExactDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.ts';
 import {
   GROUP_ORDERS,
   type GroupOrder,
   type QueueOptions,
   type QueueView,
-} from '../../protocol/schemas/queues.js';
-import { formatStarvation } from '../../protocol/text/queues.js';
-import { UsageError } from '../../terminal/exit.js';
+} from '../../protocol/schemas/queues.ts';
+import { formatStarvation } from '../../protocol/text/queues.ts';
+import { UsageError } from '../../terminal/exit.ts';
 import {
   formatCount,
   formatDuration,
@@ -29,27 +29,27 @@ import {
   printList,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
+} from '../../terminal/output.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   withClient,
-} from '../lib/command.js';
-import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/flags/from-options.js';
-import { parseId } from '../lib/flags/parse.js';
-import { refuseRepeats } from '../lib/flags/unused-flags.js';
-import { formatGroup, formatGroups } from '../lib/queues/group-table.js';
-import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queues/table.js';
-import { formatPercentiles, formatSlowest } from '../lib/queues/task-times.js';
-import { type FieldRow, formatFields, formatTable } from '../lib/text/table.js';
+} from '../lib/command.ts';
+import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/flags/from-options.ts';
+import { parseId } from '../lib/flags/parse.ts';
+import { refuseRepeats } from '../lib/flags/unused-flags.ts';
+import { formatGroup, formatGroups } from '../lib/queues/group-table.ts';
+import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queues/table.ts';
+import { formatPercentiles, formatSlowest } from '../lib/queues/task-times.ts';
+import { type FieldRow, formatFields, formatTable } from '../lib/text/table.ts';
 import {
   type GroupAction,
   LIMIT_GROUP,
   PAUSE_GROUP,
   RESET_GROUP,
   RESUME_GROUP,
-} from './queue-groups.js';
+} from './queue-groups.ts';
 
 interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;
@@ -172,7 +172,7 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   if (queues.some(({ settings }) => settings.limitedBy === name)) return null;
 
   const others = queues.map((queue) => queue.name).filter((other) => other !== name);
-  const { nearest } = await import('../../protocol/did-you-mean.js');
+  const { nearest } = await import('../../protocol/did-you-mean.ts');
   const meant = nearest(name, others);
   const isListed = queues.some((queue) => queue.name === name);
   // The queue exists and resembles no other queue, so it is probably just empty.

@@ -3,20 +3,20 @@
  * timeline, and managers that still belong to the old timeline will stop.
  */
 import { Command, Option } from 'commander';
-import { logIndex } from '../../../raft/ids.js';
-import { getStartCommand } from '../../agent/files.js';
-import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
-import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
-import type { CommandRef } from '../../manager/bootstrap/skip-bad-command.js';
-import { ConfigError } from '../../manager/shared/config.js';
-import { shell } from '../../model/text/shell.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
-import { formatErrorMessage, UsageError } from '../../terminal/exit.js';
-import { failWith, formatCount, print, printJson } from '../../terminal/output.js';
-import { collect, jsonOption } from '../lib/command.js';
-import { confirm } from '../lib/confirm.js';
-import { salvage } from './salvage.js';
+import { logIndex } from '../../../raft/ids.ts';
+import { getStartCommand } from '../../agent/files.ts';
+import { Recovery, type Survivor } from '../../manager/bootstrap/recover.ts';
+import type { ReplayFailure } from '../../manager/bootstrap/replay.ts';
+import type { CommandRef } from '../../manager/bootstrap/skip-bad-command.ts';
+import { ConfigError } from '../../manager/shared/config.ts';
+import { shell } from '../../model/text/shell.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { systemRandom } from '../../shared/random.ts';
+import { formatErrorMessage, UsageError } from '../../terminal/exit.ts';
+import { failWith, formatCount, print, printJson } from '../../terminal/output.ts';
+import { collect, jsonOption } from '../lib/command.ts';
+import { confirm } from '../lib/confirm.ts';
+import { salvage } from './salvage.ts';
 
 interface Flags {
   readonly dataDir: string;

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { v7 as uuidv7 } from 'uuid';
-import { printResult, printStderr } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseId } from '../lib/flags/parse.js';
+import { printResult, printStderr } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseId } from '../lib/flags/parse.ts';
 
 export const command = (): Command =>
   createClusterCommand(

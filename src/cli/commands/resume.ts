@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { createPauseCommand } from './pause.js';
+import { createPauseCommand } from './pause.ts';
 
 export const command = (): Command =>
   createPauseCommand(

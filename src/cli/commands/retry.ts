@@ -1,25 +1,25 @@
 import { type Command, Option } from 'commander';
-import type { Client } from '../../client/client.js';
+import type { Client } from '../../client/client.ts';
 import {
   ABORTED_STEPS_CHOICES,
   ABORTED_STEPS_FLAG,
   type AbortedStepsChoice,
-} from '../../model/steps/history.js';
-import { must } from '../../model/util/invariant.js';
-import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { MAX_NAMED_RETRIES } from '../../protocol/routes/tasks.js';
-import type { RetriedTask, TaskRejection } from '../../protocol/schemas/tasks.js';
-import { EXIT } from '../../terminal/exit.js';
-import { colorizeState, print, printStderr } from '../../terminal/output.js';
-import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.js';
+} from '../../model/steps/history.ts';
+import { must } from '../../model/util/invariant.ts';
+import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { MAX_NAMED_RETRIES } from '../../protocol/routes/tasks.ts';
+import type { RetriedTask, TaskRejection } from '../../protocol/schemas/tasks.ts';
+import { EXIT } from '../../terminal/exit.ts';
+import { colorizeState, print, printStderr } from '../../terminal/output.ts';
+import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.ts';
 import {
   actInTurn,
   createBulkCommand,
   nullIfOldLeader,
   type SelectionFlags,
   type TaskAction,
-} from '../lib/tasks/selection.js';
+} from '../lib/tasks/selection.ts';
 
 const MAX_SHOWN = 10;
 

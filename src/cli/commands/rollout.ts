@@ -1,12 +1,12 @@
 /** Lets a command wait for a rollout, which replaces the instances of a service by new ones. */
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { RolloutError } from '../../client/services/rollout.js';
-import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
-import { describeProbationWait, formatProbation } from '../../protocol/text/probation.js';
-import { printStderr } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { parseDurationFlag } from '../lib/flags/parse.js';
+import type { Client } from '../../client/client.ts';
+import { RolloutError } from '../../client/services/rollout.ts';
+import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.ts';
+import { describeProbationWait, formatProbation } from '../../protocol/text/probation.ts';
+import { printStderr } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { parseDurationFlag } from '../lib/flags/parse.ts';
 
 export interface RolloutFlags {
   readonly detach?: boolean;

@@ -8,13 +8,13 @@
 import { constants } from 'node:os';
 import type { Command } from 'commander';
 import { v7 as uuidv7 } from 'uuid';
-import type { Client } from '../../client/client.js';
-import { getSuccessor, mayCancel } from '../../client/tasks/shared-task.js';
-import { shell } from '../../model/text/shell.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
-import { EXIT, ExitError, formatError, formatErrorMessage } from '../../terminal/exit.js';
+import type { Client } from '../../client/client.ts';
+import { getSuccessor, mayCancel } from '../../client/tasks/shared-task.ts';
+import { shell } from '../../model/text/shell.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import type { WorkflowRequest } from '../../protocol/schemas/workflows.ts';
+import { EXIT, ExitError, formatError, formatErrorMessage } from '../../terminal/exit.ts';
 import {
   colorize,
   continueOnOutputError,
@@ -22,16 +22,16 @@ import {
   isStdoutCaptured,
   printJson,
   printStderr,
-} from '../../terminal/output.js';
-import { formatErrorLine } from '../../terminal/text.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.js';
-import { Interruption } from '../lib/tasks/interruption.js';
-import { PrintedOutput } from '../lib/tasks/printed-output.js';
-import { printStates } from '../lib/tasks/progress.js';
-import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.js';
-import { followWorkflow, formatCounts } from '../lib/workflows/progress.js';
-import { printLog } from './logs.js';
+} from '../../terminal/output.ts';
+import { formatErrorLine } from '../../terminal/text.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.ts';
+import { Interruption } from '../lib/tasks/interruption.ts';
+import { PrintedOutput } from '../lib/tasks/printed-output.ts';
+import { printStates } from '../lib/tasks/progress.ts';
+import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
+import { followWorkflow, formatCounts } from '../lib/workflows/progress.ts';
+import { printLog } from './logs.ts';
 
 interface Flags extends ClusterFlags, TaskFlags {
   quiet?: boolean;

@@ -4,16 +4,16 @@
  */
 import { cpSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { isIgnored } from '../../../storage/directory.js';
-import { getAgentFolder } from '../../agent/files.js';
-import { findVolumesDir, hasVolumes } from '../../agent/volumes-dir.js';
-import { openSalvage, type SalvageReport } from '../../manager/bootstrap/salvage.js';
-import { shell } from '../../model/text/shell.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
-import { UsageError } from '../../terminal/exit.js';
-import { failWith, formatCount, printResult, printStderr } from '../../terminal/output.js';
-import { confirm } from '../lib/confirm.js';
+import { isIgnored } from '../../../storage/directory.ts';
+import { getAgentFolder } from '../../agent/files.ts';
+import { findVolumesDir, hasVolumes } from '../../agent/volumes-dir.ts';
+import { openSalvage, type SalvageReport } from '../../manager/bootstrap/salvage.ts';
+import { shell } from '../../model/text/shell.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { systemRandom } from '../../shared/random.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { failWith, formatCount, printResult, printStderr } from '../../terminal/output.ts';
+import { confirm } from '../lib/confirm.ts';
 
 /**
  * The files that an agent needs to keep its node, its containers, its token and the logs of its

@@ -1,34 +1,34 @@
 import type { Command } from 'commander';
-import { having } from '../../model/options/option.js';
-import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
-import { TASK_ROWS } from '../../model/options/task.js';
-import { pluralize } from '../../model/text/counts.js';
-import { shell } from '../../model/text/shell.js';
-import type { ScheduleView } from '../../protocol/schemas/schedules.js';
-import { UsageError } from '../../terminal/exit.js';
+import { having } from '../../model/options/option.ts';
+import { SCHEDULE_ROWS } from '../../model/options/schedule.ts';
+import { TASK_ROWS } from '../../model/options/task.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ScheduleView } from '../../protocol/schemas/schedules.ts';
+import { UsageError } from '../../terminal/exit.ts';
 import {
   formatCount,
   formatDuration,
   formatTime,
   printList,
   printResult,
-} from '../../terminal/output.js';
-import { formatByApplication, resolveId } from '../lib/application-names.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
+} from '../../terminal/output.ts';
+import { formatByApplication, resolveId } from '../lib/application-names.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
 import {
   type ClusterFlags,
   createChangeCommand,
   createClusterCommand,
   createListCommand,
   withClient,
-} from '../lib/command.js';
-import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/flags/from-options.js';
-import { parseId } from '../lib/flags/parse.js';
-import { refuseFlags } from '../lib/flags/unused-flags.js';
-import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.js';
-import { formatRun } from '../lib/text/describe.js';
-import { column, formatFields, numberColumn } from '../lib/text/table.js';
-import { readWorkflowFile } from '../lib/workflows/file.js';
+} from '../lib/command.ts';
+import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/flags/from-options.ts';
+import { parseId } from '../lib/flags/parse.ts';
+import { refuseFlags } from '../lib/flags/unused-flags.ts';
+import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.ts';
+import { formatRun } from '../lib/text/describe.ts';
+import { column, formatFields, numberColumn } from '../lib/text/table.ts';
+import { readWorkflowFile } from '../lib/workflows/file.ts';
 
 type ListFlags = ClusterFlags & { readonly failing?: boolean };
 

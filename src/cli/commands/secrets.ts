@@ -1,22 +1,22 @@
 import type { Command } from 'commander';
-import { APPLICATION_PATTERN } from '../../model/application.js';
-import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
-import { shell } from '../../model/text/shell.js';
-import type { SecretView } from '../../protocol/schemas/secrets.js';
-import { readTextFile, STDIN } from '../../shared/text-file.js';
-import { UsageError } from '../../terminal/exit.js';
-import { formatTime, printList, printResult, printStderr } from '../../terminal/output.js';
-import { readSecret } from '../lib/access/read-secret.js';
+import { APPLICATION_PATTERN } from '../../model/application.ts';
+import { APPLICATION_SECRET_PATTERN } from '../../model/secret.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { SecretView } from '../../protocol/schemas/secrets.ts';
+import { readTextFile, STDIN } from '../../shared/text-file.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { formatTime, printList, printResult, printStderr } from '../../terminal/output.ts';
+import { readSecret } from '../lib/access/read-secret.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   forEachId,
   withClient,
-} from '../lib/command.js';
-import { parseEnvFile } from '../lib/config/env-file.js';
-import { parseInteger, parseOptional } from '../lib/flags/parse.js';
-import { column, formatItems, numberColumn } from '../lib/text/table.js';
+} from '../lib/command.ts';
+import { parseEnvFile } from '../lib/config/env-file.ts';
+import { parseInteger, parseOptional } from '../lib/flags/parse.ts';
+import { column, formatItems, numberColumn } from '../lib/text/table.ts';
 
 /** Enough for many secrets of the largest size. */
 const MAX_ENV_FILE_BYTES = 8 << 20;

@@ -1,17 +1,17 @@
 /** `quorate services logs` prints the output of all instances of a service as one stream. */
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { EXIT, ExitError } from '../../terminal/exit.js';
-import { isStdoutCaptured, printResult, printStderr } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { resolveId } from '../lib/application-names.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseInteger, parseOptional } from '../lib/flags/parse.js';
-import { LogGaps } from '../lib/tasks/log-gaps.js';
-import { formatLineTime, LogLines } from '../lib/tasks/log-lines.js';
-import { describeGaps } from '../lib/workflows/logs.js';
+import type { Client } from '../../client/client.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { EXIT, ExitError } from '../../terminal/exit.ts';
+import { isStdoutCaptured, printResult, printStderr } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { resolveId } from '../lib/application-names.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseInteger, parseOptional } from '../lib/flags/parse.ts';
+import { LogGaps } from '../lib/tasks/log-gaps.ts';
+import { formatLineTime, LogLines } from '../lib/tasks/log-lines.ts';
+import { describeGaps } from '../lib/workflows/logs.ts';
 import {
   addTimeOptions,
   MAX_LINES,
@@ -19,7 +19,7 @@ import {
   type TimeFlags,
   type TimeOptions,
   tail,
-} from './logs.js';
+} from './logs.ts';
 
 interface Flags extends ClusterFlags, TimeFlags {
   readonly follow?: boolean;

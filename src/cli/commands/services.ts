@@ -3,24 +3,24 @@
  * instances. A rollout replaces the instances with those of another version.
  */
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { MAX_REPLICAS } from '../../model/options/service.js';
-import { UNAVAILABLE_USAGE } from '../../model/tasks/usage.js';
-import { formatDifference, formatRelease } from '../../model/text/differences.js';
-import { shell } from '../../model/text/shell.js';
-import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
-import type { Usage } from '../../protocol/schemas/usage.js';
-import { listAddresses } from '../../protocol/text/instances.js';
+import type { Client } from '../../client/client.ts';
+import { MAX_REPLICAS } from '../../model/options/service.ts';
+import { UNAVAILABLE_USAGE } from '../../model/tasks/usage.ts';
+import { formatDifference, formatRelease } from '../../model/text/differences.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.ts';
+import type { Usage } from '../../protocol/schemas/usage.ts';
+import { listAddresses } from '../../protocol/text/instances.ts';
 import {
   formatDuration,
   formatTime,
   printList,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { formatByApplication, resolveId } from '../lib/application-names.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
+} from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { formatByApplication, resolveId } from '../lib/application-names.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -28,20 +28,20 @@ import {
   forEachId,
   tryRead,
   withClient,
-} from '../lib/command.js';
-import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.js';
-import { refuseFlags } from '../lib/flags/unused-flags.js';
-import { describeGrowth, usageColumns } from '../lib/text/resource-usage.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
-import { createExecCommand } from './exec.js';
+} from '../lib/command.ts';
+import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.ts';
+import { refuseFlags } from '../lib/flags/unused-flags.ts';
+import { describeGrowth, usageColumns } from '../lib/text/resource-usage.ts';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.ts';
+import { createExecCommand } from './exec.ts';
 import {
   addRolloutOptions,
   followRollout,
   listProbationRemarks,
   parseRolloutFlags,
   type RolloutFlags,
-} from './rollout.js';
-import { createLogsCommand } from './service-logs.js';
+} from './rollout.ts';
+import { createLogsCommand } from './service-logs.ts';
 
 type ShowFlags = ClusterFlags & { readonly maxInstances?: string };
 type ChangeFlags = ClusterFlags & RolloutFlags;

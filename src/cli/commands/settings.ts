@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
-import { formatMemory, print, printJson } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseOptional, parseSizeBytes } from '../lib/flags/parse.js';
+import { formatMemory, print, printJson } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { omitUndefined, parseOptional, parseSizeBytes } from '../lib/flags/parse.ts';
 
 const MIB = 1 << 20;
 const formatSize = (bytes: number): string => formatMemory(Math.round(bytes / MIB));

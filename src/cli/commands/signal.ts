@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { parsePayload } from '../../model/util/json-numbers.js';
-import { UsageError } from '../../terminal/exit.js';
-import { printResult } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseId } from '../lib/flags/parse.js';
+import { parsePayload } from '../../model/util/json-numbers.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { printResult } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { omitUndefined, parseId } from '../lib/flags/parse.ts';
 
 type Flags = ClusterFlags & { readonly requestId?: string };
 

@@ -1,12 +1,12 @@
 import { type Command, Option } from 'commander';
-import { UNAVAILABLE_USAGE } from '../../model/tasks/usage.js';
-import type { TaskUsage } from '../../protocol/schemas/usage.js';
-import { formatCount, printList, printStderr } from '../../terminal/output.js';
-import { resolveId } from '../lib/application-names.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { omitUndefined, parseId, parseInteger, parseOptional } from '../lib/flags/parse.js';
-import { describeGrowth, usageColumns } from '../lib/text/resource-usage.js';
-import { column, formatItems, numberColumn } from '../lib/text/table.js';
+import { UNAVAILABLE_USAGE } from '../../model/tasks/usage.ts';
+import type { TaskUsage } from '../../protocol/schemas/usage.ts';
+import { formatCount, printList, printStderr } from '../../terminal/output.ts';
+import { resolveId } from '../lib/application-names.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { omitUndefined, parseId, parseInteger, parseOptional } from '../lib/flags/parse.ts';
+import { describeGrowth, usageColumns } from '../lib/text/resource-usage.ts';
+import { column, formatItems, numberColumn } from '../lib/text/table.ts';
 
 interface Flags extends ClusterFlags {
   readonly service?: string;

@@ -1,14 +1,14 @@
 /** The text that `quorate status` prints for people. */
-import { type Alert, getRunbookPath } from '../../model/alert.js';
-import { TASK_STATES } from '../../model/task.js';
-import type { ClusterView } from '../../protocol/schemas/cluster.js';
-import type { ManagerView } from '../../protocol/schemas/managers.js';
-import { formatFailureTolerance, formatManagerRole } from '../../protocol/text/managers.js';
-import { colorize, colorizeState, formatCount, formatMemory } from '../../terminal/output.js';
-import { formatAlert } from '../lib/text/describe.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
-import { formatLastBackup } from './backups/text.js';
-import { formatClusterVersion } from './upgrade.js';
+import { type Alert, getRunbookPath } from '../../model/alert.ts';
+import { TASK_STATES } from '../../model/task.ts';
+import type { ClusterView } from '../../protocol/schemas/cluster.ts';
+import type { ManagerView } from '../../protocol/schemas/managers.ts';
+import { formatFailureTolerance, formatManagerRole } from '../../protocol/text/managers.ts';
+import { colorize, colorizeState, formatCount, formatMemory } from '../../terminal/output.ts';
+import { formatAlert } from '../lib/text/describe.ts';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.ts';
+import { formatLastBackup } from './backups/text.ts';
+import { formatClusterVersion } from './upgrade.ts';
 
 /** What one manager has answered. It has either a view of the cluster, or an error. */
 export interface ManagerStatus {

@@ -1,27 +1,27 @@
 /** `quorate status` asks each manager separately, so that it also works without a leader. */
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.js';
-import { isPermanent } from '../../protocol/errors.js';
-import type { ClusterView } from '../../protocol/schemas/cluster.js';
-import { updateContextManagers } from '../../terminal/contexts.js';
+import type { Client } from '../../client/client.ts';
+import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.ts';
+import { isPermanent } from '../../protocol/errors.ts';
+import type { ClusterView } from '../../protocol/schemas/cluster.ts';
+import { updateContextManagers } from '../../terminal/contexts.ts';
 import {
   describeError,
   EXIT,
   ExitError,
   formatErrorMessage,
   toErrorCode,
-} from '../../terminal/exit.js';
-import { failWith, print, printJson } from '../../terminal/output.js';
+} from '../../terminal/exit.ts';
+import { failWith, print, printJson } from '../../terminal/output.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   getUnreachableHint,
   resolveTarget,
   withClient,
-} from '../lib/command.js';
-import { findOtherManagers } from '../lib/other-managers.js';
-import type { ManagerStatus } from './status-text.js';
+} from '../lib/command.ts';
+import { findOtherManagers } from '../lib/other-managers.ts';
+import type { ManagerStatus } from './status-text.ts';
 
 interface Flags extends ClusterFlags {
   readonly check?: boolean;
@@ -62,7 +62,7 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
     printJson({ cluster: best, managers, alerts });
   } else if (best !== null) {
     // PERF: the text needs a dozen files, which a script that reads JSON or gets an error does not.
-    const { formatStatus } = await import('./status-text.js');
+    const { formatStatus } = await import('./status-text.ts');
     print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
   }
 

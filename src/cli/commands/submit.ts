@@ -2,11 +2,11 @@
 
 import type { Command } from 'commander';
 import { v7 as uuidv7 } from 'uuid';
-import type { Client } from '../../client/client.js';
-import { TasksRejectedError } from '../../client/errors.js';
-import { pluralize } from '../../model/text/counts.js';
-import { shell } from '../../model/text/shell.js';
-import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
+import type { Client } from '../../client/client.ts';
+import { TasksRejectedError } from '../../client/errors.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { WorkflowRequest } from '../../protocol/schemas/workflows.ts';
 import {
   EXIT,
   ExitError,
@@ -15,20 +15,20 @@ import {
   toErrorCode,
   toExitCode,
   UsageError,
-} from '../../terminal/exit.js';
+} from '../../terminal/exit.ts';
 import {
   colorizeState,
   continueOnOutputError,
   formatCount,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
+} from '../../terminal/output.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   forEachConcurrently,
   withClient,
-} from '../lib/command.js';
+} from '../lib/command.ts';
 import {
   addTaskOptions,
   buildTaskRequest,
@@ -36,11 +36,11 @@ import {
   rejectSingleTaskFlags,
   type TaskFlags,
   taskDefaults,
-} from '../lib/tasks/flags.js';
-import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.js';
-import { ProgressBar } from '../lib/text/progress-bar.js';
-import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.js';
-import { followWorkflow } from '../lib/workflows/progress.js';
+} from '../lib/tasks/flags.ts';
+import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.ts';
+import { ProgressBar } from '../lib/text/progress-bar.ts';
+import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
+import { followWorkflow } from '../lib/workflows/progress.ts';
 
 interface Flags extends ClusterFlags, TaskFlags {
   file?: string;

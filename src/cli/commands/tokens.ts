@@ -1,28 +1,28 @@
 import { type Command, Option } from 'commander';
-import { Client } from '../../client/client.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import type { Leftover } from '../../model/access/credentials.js';
-import { ROLES, type Role } from '../../model/access/credentials.js';
-import { shell } from '../../model/text/shell.js';
-import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
-import { withSystemCa } from '../../protocol/token.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import { UsageError } from '../../terminal/exit.js';
-import { formatDuration, printList, printResult } from '../../terminal/output.js';
-import { createTokenFile, outOption, systemCaOption } from '../../terminal/token-file.js';
-import { withPendingSecret } from '../lib/access/pending-secret.js';
-import { clusterNowMs, fetchClusterClock } from '../lib/cluster-clock.js';
+import { Client } from '../../client/client.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import type { Leftover } from '../../model/access/credentials.ts';
+import { ROLES, type Role } from '../../model/access/credentials.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { CreatedToken, TokenView } from '../../protocol/schemas/access.ts';
+import { withSystemCa } from '../../protocol/token.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { formatDuration, printList, printResult } from '../../terminal/output.ts';
+import { createTokenFile, outOption, systemCaOption } from '../../terminal/token-file.ts';
+import { withPendingSecret } from '../lib/access/pending-secret.ts';
+import { clusterNowMs, fetchClusterClock } from '../lib/cluster-clock.ts';
 import {
   type ClusterFlags,
   collect,
   createClusterCommand,
   createListCommand,
   withClient,
-} from '../lib/command.js';
-import { parseDurationFlag, parseId, parsePairs } from '../lib/flags/parse.js';
-import { refuseFlags } from '../lib/flags/unused-flags.js';
-import { formatLabels } from '../lib/text/describe.js';
-import { column, formatItems } from '../lib/text/table.js';
+} from '../lib/command.ts';
+import { parseDurationFlag, parseId, parsePairs } from '../lib/flags/parse.ts';
+import { refuseFlags } from '../lib/flags/unused-flags.ts';
+import { formatLabels } from '../lib/text/describe.ts';
+import { column, formatItems } from '../lib/text/table.ts';
 
 interface CreateFlags extends ClusterFlags {
   readonly role: Role;
@@ -218,7 +218,7 @@ const reset = (): Command =>
     .action(async (flags: ClusterFlags & { readonly dataDir: string; readonly out?: string }) => {
       const { dataDir } = flags;
       // The console key is an admin token in the data directory, which only that manager accepts.
-      const { readConsoleKey } = await import('../../manager/keys/console-key.js');
+      const { readConsoleKey } = await import('../../manager/keys/console-key.ts');
       const key = readConsoleKey(dataDir);
       if (key === null)
         throw new UsageError(

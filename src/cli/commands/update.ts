@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
-import type { TaskUpdate } from '../../protocol/schemas/tasks.js';
-import { UsageError } from '../../terminal/exit.js';
-import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.js';
-import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.js';
+import type { TaskUpdate } from '../../protocol/schemas/tasks.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.ts';
+import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.ts';
 
 interface Flags extends SelectionFlags {
   readonly priority?: string;

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import type { ClusterVersionView } from '../../protocol/schemas/cluster.js';
-import { formatTime, printResult } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import type { ClusterVersionView } from '../../protocol/schemas/cluster.ts';
+import { formatTime, printResult } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
 
 export const command = (): Command =>
   createClusterCommand(

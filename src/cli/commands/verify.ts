@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
-import type { Verification } from '../../protocol/schemas/managers.js';
-import { EXIT, ExitError } from '../../terminal/exit.js';
-import { printResult } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseDurationFlag } from '../lib/flags/parse.js';
-import { formatTable } from '../lib/text/table.js';
+import type { Verification } from '../../protocol/schemas/managers.ts';
+import { EXIT, ExitError } from '../../terminal/exit.ts';
+import { printResult } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseDurationFlag } from '../lib/flags/parse.ts';
+import { formatTable } from '../lib/text/table.ts';
 
 export const command = (): Command =>
   createClusterCommand(

@@ -1,23 +1,23 @@
 /* `quorate volumes`. The subcommands for backups and restores are in backups/volumes.ts. */
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
-import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.js';
-import { formatBackupStatus } from '../../protocol/text/volumes.js';
-import { EXIT, ExitError } from '../../terminal/exit.js';
-import { formatBytes, formatTime, printList, printResult } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { formatByApplication, resolveId } from '../lib/application-names.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
+import type { Client } from '../../client/client.ts';
+import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.ts';
+import { formatBackupStatus } from '../../protocol/text/volumes.ts';
+import { EXIT, ExitError } from '../../terminal/exit.ts';
+import { formatBytes, formatTime, printList, printResult } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { formatByApplication, resolveId } from '../lib/application-names.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   forEachId,
   withClient,
-} from '../lib/command.js';
-import { parseId } from '../lib/flags/parse.js';
-import { column, formatFields, formatItems } from '../lib/text/table.js';
-import { backupCommand, backupsCommand, restoreCommand } from './backups/volumes.js';
+} from '../lib/command.ts';
+import { parseId } from '../lib/flags/parse.ts';
+import { column, formatFields, formatItems } from '../lib/text/table.ts';
+import { backupCommand, backupsCommand, restoreCommand } from './backups/volumes.ts';
 
 export const command = (): Command =>
   createListCommand(

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import { printResult } from '../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { parseId } from '../lib/flags/parse.js';
+import { printResult } from '../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
+import { parseId } from '../lib/flags/parse.ts';
 
 export const command = (): Command =>
   createClusterCommand('wake', 'The handler continues now, as if the time had passed.')

@@ -1,29 +1,29 @@
 /** `quorate worker` runs a worker until it is stopped. lib/flags/worker.ts checks its flags. */
 
 import { Command, Option } from 'commander';
-import { pluralize } from '../../model/text/counts.js';
-import { nameOf } from '../../protocol/flag-names.js';
-import { EXIT, ExitError, formatError, invalidConfig, UsageError } from '../../terminal/exit.js';
-import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
-import { tokenFileOption } from '../../terminal/token-file.js';
-import { getDefaultSlots } from '../../worker/create-handlers.js';
-import { warnIfReadable } from '../../worker/executors/exec/exec-user.js';
-import { ISOLATION_MODES } from '../../worker/executors/exec/launcher.js';
-import { claimDescendants } from '../../worker/executors/exec/stop-scope.js';
-import type { WorkerOptions } from '../../worker/options.js';
-import { findOwnInstance } from '../../worker/own-instance.js';
-import { isRestartSignal } from '../../worker/signals.js';
-import { collect, managersOption } from '../lib/command.js';
-import { addServiceOptions, configurable } from '../lib/config/configuration.js';
+import { pluralize } from '../../model/text/counts.ts';
+import { nameOf } from '../../protocol/flag-names.ts';
+import { EXIT, ExitError, formatError, invalidConfig, UsageError } from '../../terminal/exit.ts';
+import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.ts';
+import { tokenFileOption } from '../../terminal/token-file.ts';
+import { getDefaultSlots } from '../../worker/create-handlers.ts';
+import { warnIfReadable } from '../../worker/executors/exec/exec-user.ts';
+import { ISOLATION_MODES } from '../../worker/executors/exec/launcher.ts';
+import { claimDescendants } from '../../worker/executors/exec/stop-scope.ts';
+import type { WorkerOptions } from '../../worker/options.ts';
+import { findOwnInstance } from '../../worker/own-instance.ts';
+import { isRestartSignal } from '../../worker/signals.ts';
+import { collect, managersOption } from '../lib/command.ts';
+import { addServiceOptions, configurable } from '../lib/config/configuration.ts';
 import {
   type Flags,
   type parseNodeFlags,
   parseWorkerFlags,
   runsInMainThread,
   toHandlersUrl,
-} from '../lib/flags/worker.js';
-import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/processes/lifetime.js';
-import { serviceManager } from '../lib/processes/sd-notify.js';
+} from '../lib/flags/worker.ts';
+import { type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/processes/lifetime.ts';
+import { serviceManager } from '../lib/processes/sd-notify.ts';
 
 export const command = (): Command => configurable(createCommand(), serve);
 
@@ -233,7 +233,7 @@ export async function loadHandlerFiles(
 ): Promise<Pick<WorkerOptions, 'handlers'>> {
   if (files.length === 0) return {};
 
-  const { loadHandlers } = await import('../../worker/executors/handler/load-handlers.js');
+  const { loadHandlers } = await import('../../worker/executors/handler/load-handlers.ts');
   const handlers = [];
   for (const [index, file] of files.entries()) {
     try {
@@ -248,14 +248,14 @@ export async function loadHandlerFiles(
 /** Creates the worker without starting it, and waits until it knows what it can run. */
 async function createWorker(flags: Flags, { options, files }: ReturnType<typeof parseWorkerFlags>) {
   // The worker's code takes a while to load, so import it only after the flags have been checked.
-  const { Worker } = await import('../../worker/index.js');
+  const { Worker } = await import('../../worker/index.ts');
   const handlers = await loadHandlerFiles(files, flags);
   // If this worker runs as an instance of a service, the instance's stop signal must not reach the
   // worker's own tasks. The claim sets the name of the process, so it must come after the handlers
   // have loaded, because they may set `process.title`.
   if (findOwnInstance() !== null) claimDescendants();
 
-  const { stderrLogger, withCurrentFields } = await import('../../shared/logger.js');
+  const { stderrLogger, withCurrentFields } = await import('../../shared/logger.ts');
   // The worker needs the logger first, and its node may get another id when it registers.
   let getNode = (): string => options.nodeId;
   const logger = withCurrentFields(stderrLogger(flags.logLevel), () => ({ node: getNode() }));

@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
-import type { Client } from '../../client/client.js';
-import { MEMBER_STATES, type MemberState } from '../../model/workflow.js';
-import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
-import { UsageError } from '../../terminal/exit.js';
+import type { Client } from '../../client/client.ts';
+import { MEMBER_STATES, type MemberState } from '../../model/workflow.ts';
+import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.ts';
+import { UsageError } from '../../terminal/exit.ts';
 import {
   colorizeState,
   formatCount,
@@ -11,16 +11,16 @@ import {
   printList,
   printResult,
   printStderr,
-} from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import { clusterNowMs } from '../lib/cluster-clock.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { parseId, parseLimit } from '../lib/flags/parse.js';
-import { printFirst } from '../lib/list-command.js';
-import { formatDependencies, formatLabels, formatNoNode } from '../lib/text/describe.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.js';
-import { formatMemberId } from '../lib/workflows/logs.js';
-import { countEnded, formatCounts, formatMemberState } from '../lib/workflows/progress.js';
+} from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import { clusterNowMs } from '../lib/cluster-clock.ts';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.ts';
+import { parseId, parseLimit } from '../lib/flags/parse.ts';
+import { printFirst } from '../lib/list-command.ts';
+import { formatDependencies, formatLabels, formatNoNode } from '../lib/text/describe.ts';
+import { column, formatFields, formatItems, numberColumn } from '../lib/text/table.ts';
+import { formatMemberId } from '../lib/workflows/logs.ts';
+import { countEnded, formatCounts, formatMemberState } from '../lib/workflows/progress.ts';
 
 interface Flags extends ClusterFlags {
   limit: string;

@@ -1,11 +1,11 @@
 /** An application `shop` gives its service `db` the id `shop.db`. Commands accept both names. */
-import type { Client } from '../../client/client.js';
-import { type OwnedKind, qualify, toLocalName } from '../../model/application.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { UsageError } from '../../terminal/exit.js';
-import { printStderr } from '../../terminal/output.js';
-import { parseId } from './flags/parse.js';
-import { column, formatItems } from './text/table.js';
+import type { Client } from '../../client/client.ts';
+import { type OwnedKind, qualify, toLocalName } from '../../model/application.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { UsageError } from '../../terminal/exit.ts';
+import { printStderr } from '../../terminal/output.ts';
+import { parseId } from './flags/parse.ts';
+import { column, formatItems } from './text/table.ts';
 
 /**
  * Returns the id for a name on the command line. If something has exactly that id, the name is

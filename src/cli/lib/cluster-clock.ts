@@ -1,9 +1,9 @@
 /** Estimates the cluster's clock, and parses times that are relative to that clock. */
-import type { Client } from '../../client/client.js';
-import { parseDurationMs } from '../../model/text/durations.js';
-import type { WallTime } from '../../model/time.js';
-import { systemClock } from '../../shared/clock.js';
-import { UsageError } from '../../terminal/exit.js';
+import type { Client } from '../../client/client.ts';
+import { parseDurationMs } from '../../model/text/durations.ts';
+import type { WallTime } from '../../model/time.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { UsageError } from '../../terminal/exit.ts';
 
 /** Smaller differences are ignored: the header has whole seconds, and arrives late. */
 const TOLERANCE_MS = 3000;

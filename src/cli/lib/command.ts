@@ -19,30 +19,30 @@
  * Finally, `resolveTarget` turns the flag into addresses, a token and perhaps a tunnel.
  */
 import { Command, Option } from 'commander';
-import { readAccess } from '../../agent/files.js';
-import { Client } from '../../client/client.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { parseToken } from '../../protocol/token.js';
-import { systemClock } from '../../shared/clock.js';
-import { decodeToJson } from '../../shared/payload.js';
+import { readAccess } from '../../agent/files.ts';
+import { Client } from '../../client/client.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { parseToken } from '../../protocol/token.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { decodeToJson } from '../../shared/payload.ts';
 import {
   type Context,
   currentContext,
   readContexts,
   type Tunnel,
-} from '../../terminal/contexts.js';
-import { EXIT, ExitError, formatError, toExitCode } from '../../terminal/exit.js';
-import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
-import type { SshTunnel } from '../../terminal/ssh-tunnel.js';
+} from '../../terminal/contexts.ts';
+import { EXIT, ExitError, formatError, toExitCode } from '../../terminal/exit.ts';
+import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.ts';
+import type { SshTunnel } from '../../terminal/ssh-tunnel.ts';
 import {
   baseUrlFor,
   type Credentials,
   readCredentials,
   tokenFileOption,
-} from '../../terminal/token-file.js';
-import { resolveId } from './application-names.js';
-import { updateClusterClock } from './cluster-clock.js';
+} from '../../terminal/token-file.ts';
+import { resolveId } from './application-names.ts';
+import { updateClusterClock } from './cluster-clock.ts';
 import {
   chooseLocalAgent,
   findAgents,
@@ -53,11 +53,11 @@ import {
   requireAccess,
   throwIfAgentStopped,
   waitForAgent,
-} from './config/agents.js';
-import { findPeers } from './config/local-peers.js';
-import { refuseLoginIfEmpty } from './flags/empty-variables.js';
-import { parseDurationFlag, parseId, parseManagerAddresses } from './flags/parse.js';
-import { ListCommand } from './list-command.js';
+} from './config/agents.ts';
+import { findPeers } from './config/local-peers.ts';
+import { refuseLoginIfEmpty } from './flags/empty-variables.ts';
+import { parseDurationFlag, parseId, parseManagerAddresses } from './flags/parse.ts';
+import { ListCommand } from './list-command.ts';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 /** Where `quorate dev` and the README put the next managers of that cluster. */
@@ -232,7 +232,7 @@ interface Target {
 let sharedTunnel: Promise<SshTunnel> | undefined;
 /** All clients of a command share the same `ssh` processes. */
 function loadTunnel(machines: Tunnel): Promise<SshTunnel> {
-  sharedTunnel ??= import('../../terminal/ssh-tunnel.js').then(
+  sharedTunnel ??= import('../../terminal/ssh-tunnel.ts').then(
     ({ SshTunnel }) => new SshTunnel(machines),
   );
   return sharedTunnel;

@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline/promises';
-import { printStderr } from '../../terminal/output.js';
+import { printStderr } from '../../terminal/output.ts';
 
 /** Asks a question on the terminal, unless the user gave --yes. Returns false without a terminal. */
 export async function confirm(question: string, { yes }: { yes?: boolean }): Promise<boolean> {

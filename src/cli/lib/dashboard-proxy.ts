@@ -9,23 +9,23 @@ import {
 } from 'node:http';
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import { createTrust, type Trust } from '../../client/access/trust.js';
-import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
+import { createTrust, type Trust } from '../../client/access/trust.ts';
+import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.ts';
 import {
   asksForPage,
   KEY_PARAMETER,
   keyHeader,
   PAGE_ASSETS,
   PAGES,
-} from '../../protocol/dashboard-pages.js';
-import { type ErrorCode, problem } from '../../protocol/errors.js';
-import { CALL_HEADER, TERM_HEADER } from '../../protocol/late-write-headers.js';
-import type { Route } from '../../protocol/routes/route.js';
-import { routes } from '../../protocol/routes.js';
-import { bearer, loginHeader } from '../../protocol/token.js';
-import { systemClock } from '../../shared/clock.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import type { Credentials } from '../../terminal/token-file.js';
+} from '../../protocol/dashboard-pages.ts';
+import { type ErrorCode, problem } from '../../protocol/errors.ts';
+import { CALL_HEADER, TERM_HEADER } from '../../protocol/late-write-headers.ts';
+import type { Route } from '../../protocol/routes/route.ts';
+import { routes } from '../../protocol/routes.ts';
+import { bearer, loginHeader } from '../../protocol/token.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import type { Credentials } from '../../terminal/token-file.ts';
 
 const KEY_LENGTH = 32;
 const MAX_BODY_BYTES = 1 << 20;

@@ -1,4 +1,4 @@
-import { UsageError } from '../../terminal/exit.js';
+import { UsageError } from '../../terminal/exit.ts';
 
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such file',

@@ -1,6 +1,6 @@
 import { Command } from 'commander';
-import { shell } from '../../model/text/shell.js';
-import { type JsonFlag, print, printJson, printStderr } from '../../terminal/output.js';
+import { shell } from '../../model/text/shell.ts';
+import { type JsonFlag, print, printJson, printStderr } from '../../terminal/output.ts';
 
 type Action = Parameters<Command['action']>[0];
 

@@ -1,7 +1,7 @@
-import type { Client } from '../../client/client.js';
-import { createAddressPolicy } from '../../client/managers/learned-address.js';
-import { pinsCa } from '../../protocol/token.js';
-import { systemClock, waitAtMost } from '../../shared/clock.js';
+import type { Client } from '../../client/client.ts';
+import { createAddressPolicy } from '../../client/managers/learned-address.ts';
+import { pinsCa } from '../../protocol/token.ts';
+import { systemClock, waitAtMost } from '../../shared/clock.ts';
 
 const ANSWER_MS = 500;
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Handlers } from '../../worker/index.js';
+import type { Handlers } from '../../worker/index.ts';
 
 /** The handlers of the workers of `quorate dev`. They are also an example of a handlers module. */
 export default {

@@ -4,11 +4,11 @@
  * checks it against the fingerprint. All later connections are verified with that certificate.
  */
 
-import { PROXY_HINT, QuorateError } from '../../protocol/errors.js';
-import type { RequestInput } from '../../protocol/http.js';
-import type { RequestOptions, RequestResult } from '../../protocol/transport.js';
-import type { Redirect } from '../transport/pool.js';
-import { HttpTransport } from '../transport/transport.js';
+import { PROXY_HINT, QuorateError } from '../../protocol/errors.ts';
+import type { RequestInput } from '../../protocol/http.ts';
+import type { RequestOptions, RequestResult } from '../../protocol/transport.ts';
+import type { Redirect } from '../transport/pool.ts';
+import { HttpTransport } from '../transport/transport.ts';
 
 const TIMEOUT_MS = 5000;
 const MAX_BYTES = 256 << 10;

@@ -1,5 +1,5 @@
-import { QuorateError } from '../../protocol/errors.js';
-import { needsTls, pinsCa } from '../../protocol/token.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import { needsTls, pinsCa } from '../../protocol/token.ts';
 
 /**
  * Returns the error `wrongScheme` if this token is meant for TLS, and would reach this address in

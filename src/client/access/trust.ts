@@ -1,10 +1,10 @@
 import type { PeerCertificate } from 'node:tls';
-import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { parseToken } from '../../protocol/token.js';
-import type { Redirect, TlsOptions, Trust } from '../transport/pool.js';
-import { fetchCa } from './fetch-ca.js';
-import { checkPlainHttp } from './plain-http.js';
+import { parseCertificateSubject } from '../../protocol/certificate-subject.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { parseToken } from '../../protocol/token.ts';
+import type { Redirect, TlsOptions, Trust } from '../transport/pool.ts';
+import { fetchCa } from './fetch-ca.ts';
+import { checkPlainHttp } from './plain-http.ts';
 
 export type { TlsOptions, Trust };
 

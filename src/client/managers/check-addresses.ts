@@ -1,5 +1,5 @@
-import { shareAcrossCopies } from '../../model/util/instanceof.js';
-import { parseEndpoint } from '../../shared/endpoint.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.ts';
+import { parseEndpoint } from '../../shared/endpoint.ts';
 
 /** An address of a manager is not valid. */
 export class AddressError extends TypeError {

@@ -17,18 +17,18 @@
  * - While the cluster is *busy*, which means overloaded, the client sends far fewer probes.
  */
 
-import { type ClusterRef, compareClusters } from '../../protocol/cluster-timeline.js';
-import type { Problem } from '../../protocol/errors.js';
-import { UNKNOWN_TERM } from '../../protocol/late-write-headers.js';
-import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.js';
-import type { LeaderResponse } from '../../protocol/schemas/cluster.js';
-import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { jitter, type Random } from '../../shared/random.js';
-import { isLeaderResponse } from '../transport/response.js';
-import { parseAddresses } from './check-addresses.js';
-import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
-import { ManagerState, NEVER } from './state.js';
+import { type ClusterRef, compareClusters } from '../../protocol/cluster-timeline.ts';
+import type { Problem } from '../../protocol/errors.ts';
+import { UNKNOWN_TERM } from '../../protocol/late-write-headers.ts';
+import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.ts';
+import type { LeaderResponse } from '../../protocol/schemas/cluster.ts';
+import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { jitter, type Random } from '../../shared/random.ts';
+import { isLeaderResponse } from '../transport/response.ts';
+import { parseAddresses } from './check-addresses.ts';
+import { type AddressPolicy, createAddressPolicy } from './learned-address.ts';
+import { ManagerState, NEVER } from './state.ts';
 
 /**
  * While no leader is known, all managers are asked every SEARCH_MS. After SEARCH_FAST_MS, the

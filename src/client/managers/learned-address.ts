@@ -1,4 +1,4 @@
-import { getSocketPath } from '../transport/unix-socket.js';
+import { getSocketPath } from '../transport/unix-socket.ts';
 
 /**
  * Managers tell a client the addresses of other managers. This policy decides which of those

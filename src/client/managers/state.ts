@@ -3,8 +3,8 @@
  * calls and probes. A probe is a request that asks a manager who the leader is.
  */
 
-import type { Problem } from '../../protocol/errors.js';
-import { getSocketPath } from '../transport/unix-socket.js';
+import type { Problem } from '../../protocol/errors.ts';
+import { getSocketPath } from '../transport/unix-socket.ts';
 
 /** The time of something that has not happened. */
 export const NEVER = Number.NEGATIVE_INFINITY;

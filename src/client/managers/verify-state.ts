@@ -1,7 +1,7 @@
-import { QuorateError } from '../../protocol/errors.js';
-import type { Verification } from '../../protocol/schemas/managers.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import { parseDurationOption } from '../duration.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { Verification } from '../../protocol/schemas/managers.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import { parseDurationOption } from '../duration.ts';
 
 /** The options of `verify`. */
 export interface VerifyOptions {

@@ -1,10 +1,10 @@
-import { QuorateError } from '../../protocol/errors.js';
-import type { DeploymentView } from '../../protocol/schemas/deployments.js';
-import { randomString } from '../../shared/random.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import { createList, type List } from '../list.js';
-import { type DeploymentOptions, waitForDeployment } from '../services/deployment.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
+import { randomString } from '../../shared/random.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import { createList, type List } from '../list.ts';
+import { type DeploymentOptions, waitForDeployment } from '../services/deployment.ts';
 
 /**
  * An application, with the ids of what it owns and the caller can see.

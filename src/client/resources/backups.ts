@@ -1,11 +1,11 @@
-import { requirePermanent } from '../../backups/credentials.js';
-import type { Retention, StoreCredentials, StoredBackup } from '../../model/backups/store.js';
+import { requirePermanent } from '../../backups/credentials.ts';
+import type { Retention, StoreCredentials, StoredBackup } from '../../model/backups/store.ts';
 import type {
   BackupStoreResponse,
   SetBackupStoreResult,
-} from '../../protocol/backups/store-schemas.js';
-import type { Caller } from '../caller.js';
-import { createList, type List } from '../list.js';
+} from '../../protocol/backups/store-schemas.ts';
+import type { Caller } from '../caller.ts';
+import { createList, type List } from '../list.ts';
 
 /**
  * The settings of the store for backups. If the cluster has a store already, `every`, `credentials`
@@ -66,7 +66,7 @@ export class BackupsApi {
   async setStore({ recoveryKey, ...settings }: BackupStoreOptions): Promise<SetBackupStoreResult> {
     // This throws for temporary credentials, which would expire while the cluster still needs them.
     if (settings.credentials != null) requirePermanent(settings.credentials);
-    const { toPublicKey } = await import('../../backups/keys.js');
+    const { toPublicKey } = await import('../../backups/keys.ts');
     const body = {
       ...settings,
       // A caller without types may pass null, or the Buffer that readFileSync returns.

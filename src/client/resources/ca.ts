@@ -1,6 +1,6 @@
-import type { ResponseOf } from '../../protocol/http.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
+import type { ResponseOf } from '../../protocol/http.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
 
 /** `client.ca`: the cluster's certificate authority. */
 export class CaApi {

@@ -2,9 +2,9 @@ import type {
   ChannelDefinition,
   ChannelView,
   DeliveryView,
-} from '../../protocol/schemas/channels.js';
-import type { Caller } from '../caller.js';
-import type { List } from '../list.js';
+} from '../../protocol/schemas/channels.ts';
+import type { Caller } from '../caller.ts';
+import type { List } from '../list.ts';
 
 /**
  * How much longer than other requests a test may take, because the leader waits for the receiver.

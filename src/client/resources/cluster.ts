@@ -1,17 +1,17 @@
-import type { Alert } from '../../model/alert.js';
-import { fromProblem, QuorateError } from '../../protocol/errors.js';
-import type { QueryOf, RequestInput, ResponseOf } from '../../protocol/http.js';
+import type { Alert } from '../../model/alert.ts';
+import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import type { QueryOf, RequestInput, ResponseOf } from '../../protocol/http.ts';
 import type {
   ClusterView,
   LeaderResponse,
   PausesResponse,
-} from '../../protocol/schemas/cluster.js';
-import type { Verification } from '../../protocol/schemas/managers.js';
-import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
-import type { Usage } from '../../protocol/schemas/usage.js';
-import type { Caller } from '../caller.js';
-import { type VerifyOptions, verifyState } from '../managers/verify-state.js';
-import { retryThroughProxy } from '../transport/retry.js';
+} from '../../protocol/schemas/cluster.ts';
+import type { Verification } from '../../protocol/schemas/managers.ts';
+import type { Overview, Throughput } from '../../protocol/schemas/overview.ts';
+import type { Usage } from '../../protocol/schemas/usage.ts';
+import type { Caller } from '../caller.ts';
+import { type VerifyOptions, verifyState } from '../managers/verify-state.ts';
+import { retryThroughProxy } from '../transport/retry.ts';
 
 /** The calls that also work without a leader wait at most this long to learn who leads. */
 const FIND_LEADER_MS = 1000;

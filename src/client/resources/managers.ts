@@ -1,7 +1,7 @@
-import type { ResponseOf } from '../../protocol/http.js';
-import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
-import type { Caller } from '../caller.js';
-import type { List } from '../list.js';
+import type { ResponseOf } from '../../protocol/http.ts';
+import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.ts';
+import type { Caller } from '../caller.ts';
+import type { List } from '../list.ts';
 
 /** `client.managers`: the members of the Raft cluster. */
 export class ManagersApi {

@@ -1,9 +1,9 @@
-import type { QueryOf } from '../../protocol/http.js';
-import type { NodeView } from '../../protocol/schemas/nodes.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import { type DrainOptions, type DrainSource, waitUntilDrained } from '../drain-node.js';
-import type { List } from '../list.js';
+import type { QueryOf } from '../../protocol/http.ts';
+import type { NodeView } from '../../protocol/schemas/nodes.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import { type DrainOptions, type DrainSource, waitUntilDrained } from '../drain-node.ts';
+import type { List } from '../list.ts';
 
 /** `client.nodes`: the workers that have joined the cluster. */
 export class NodesApi {

@@ -1,15 +1,15 @@
-import type { QueryOf } from '../../protocol/http.js';
-import type { PausesResponse } from '../../protocol/schemas/cluster.js';
-import type { QueueHistory } from '../../protocol/schemas/overview.js';
+import type { QueryOf } from '../../protocol/http.ts';
+import type { PausesResponse } from '../../protocol/schemas/cluster.ts';
+import type { QueueHistory } from '../../protocol/schemas/overview.ts';
 import type {
   GroupLimitOptions,
   GroupView,
   QueueOptions,
   QueueView,
-} from '../../protocol/schemas/queues.js';
-import { type Caller, checkFinite } from '../caller.js';
-import { checkOptions, requireFields, requireValues } from '../check-options.js';
-import type { List } from '../list.js';
+} from '../../protocol/schemas/queues.ts';
+import { type Caller, checkFinite } from '../caller.ts';
+import { checkOptions, requireFields, requireValues } from '../check-options.ts';
+import type { List } from '../list.ts';
 
 /** `client.queues`: the settings, counts and pauses of queues. */
 export class QueuesApi {

@@ -1,13 +1,13 @@
-import { RUN_ID_LENGTH } from '../../model/schedule.js';
-import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import type { AnyWork, ScheduleOf } from '../handler-types.js';
-import type { List } from '../list.js';
-import { expandDefinition } from '../short-forms.js';
-import { unwrapSubmit } from '../tasks/refused-repeat.js';
+import { RUN_ID_LENGTH } from '../../model/schedule.ts';
+import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import type { AnyWork, ScheduleOf } from '../handler-types.ts';
+import type { List } from '../list.ts';
+import { expandDefinition } from '../short-forms.ts';
+import { unwrapSubmit } from '../tasks/refused-repeat.ts';
 
 /** Throws or rejects if a worker would reject the input of the task. */
 type CheckTask = (task: Pick<TaskRequest, 'run' | 'array'> | undefined) => unknown;

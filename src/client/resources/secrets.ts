@@ -1,9 +1,9 @@
-import { toSecretId } from '../../model/secret.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { SecretView, SetSecretsResult } from '../../protocol/schemas/secrets.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import type { List } from '../list.js';
+import { toSecretId } from '../../model/secret.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { SecretView, SetSecretsResult } from '../../protocol/schemas/secrets.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import type { List } from '../list.ts';
 
 /**
  * `client.secrets`: the secrets of applications (docs/guides/secrets.md). No call returns a value.

@@ -1,19 +1,19 @@
-import type { QueryOf } from '../../protocol/http.js';
+import type { QueryOf } from '../../protocol/http.ts';
 import type {
   Manifest,
   ServiceDefinition,
   ServiceEndpoint,
   ServiceSummary,
   ServiceView,
-} from '../../protocol/schemas/services.js';
-import { randomString } from '../../shared/random.js';
-import { type Caller, checkFinite } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import type { WithRun } from '../handler-types.js';
-import type { List } from '../list.js';
-import { type ExecOptions, type ExecResult, runCommand } from '../services/exec.js';
-import { type RolloutOptions, waitForRollout } from '../services/rollout.js';
-import { expandDefinition } from '../short-forms.js';
+} from '../../protocol/schemas/services.ts';
+import { randomString } from '../../shared/random.ts';
+import { type Caller, checkFinite } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import type { WithRun } from '../handler-types.ts';
+import type { List } from '../list.ts';
+import { type ExecOptions, type ExecResult, runCommand } from '../services/exec.ts';
+import { type RolloutOptions, waitForRollout } from '../services/rollout.ts';
+import { expandDefinition } from '../short-forms.ts';
 
 /**
  * `client.services`: programs and containers that are kept running.

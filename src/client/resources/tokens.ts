@@ -1,12 +1,12 @@
-import { fromProblem } from '../../protocol/errors.js';
-import type { ResponseOf } from '../../protocol/http.js';
-import type { CreatedToken, CreateTokenBody, TokenView } from '../../protocol/schemas/access.js';
-import { SECRET_LENGTH } from '../../protocol/token.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import { type Caller, checkFinite, isRejectedRepeat } from '../caller.js';
-import { requireFields, requireValues } from '../check-options.js';
-import type { List } from '../list.js';
-import { toQuery } from '../transport/request.js';
+import { fromProblem } from '../../protocol/errors.ts';
+import type { ResponseOf } from '../../protocol/http.ts';
+import type { CreatedToken, CreateTokenBody, TokenView } from '../../protocol/schemas/access.ts';
+import { SECRET_LENGTH } from '../../protocol/token.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import { type Caller, checkFinite, isRejectedRepeat } from '../caller.ts';
+import { requireFields, requireValues } from '../check-options.ts';
+import type { List } from '../list.ts';
+import { toQuery } from '../transport/request.ts';
 
 /** `client.tokens`: the credentials of people, programs and nodes. */
 export class TokensApi {

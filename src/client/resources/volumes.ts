@@ -1,13 +1,13 @@
-import type { StoredBackup } from '../../model/backups/store.js';
-import { shell } from '../../model/text/shell.js';
-import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
-import { fromProblem, QuorateError } from '../../protocol/errors.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
-import { type Caller, isRejectedRepeat } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import { createList, type List } from '../list.js';
-import type { OperationResult } from '../transport/retry.js';
+import type { StoredBackup } from '../../model/backups/store.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/volume-schemas.ts';
+import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.ts';
+import { type Caller, isRejectedRepeat } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import { createList, type List } from '../list.ts';
+import type { OperationResult } from '../transport/retry.ts';
 
 /**
  * For the calls that wait for a task which backs up or restores volumes.
@@ -31,7 +31,7 @@ export async function toRestoreRequest(
   recoveryKeys: readonly string[],
   skipCheck: readonly string[],
 ) {
-  const { openBackupKey } = await import('../../backups/file-key.js');
+  const { openBackupKey } = await import('../../backups/file-key.ts');
   const volumes = [];
   // A volume without a `backup` is created empty, so it has no header and needs no key.
   for (const { name, replaces, backup, header } of plan.volumes)

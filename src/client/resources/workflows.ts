@@ -1,17 +1,17 @@
-import type { QueryOf } from '../../protocol/http.js';
+import type { QueryOf } from '../../protocol/http.ts';
 import type {
   SubmittedWorkflow,
   WorkflowGraph,
   WorkflowRequest,
   WorkflowTask,
   WorkflowView,
-} from '../../protocol/schemas/workflows.js';
-import type { Caller } from '../caller.js';
-import type { AnyWork, TaskWithId, WorkflowOf } from '../handler-types.js';
-import type { List } from '../list.js';
-import { expandDefinition } from '../short-forms.js';
-import { unwrapSubmit } from '../tasks/refused-repeat.js';
-import type { GetTaskOptions } from '../tasks/wait.js';
+} from '../../protocol/schemas/workflows.ts';
+import type { Caller } from '../caller.ts';
+import type { AnyWork, TaskWithId, WorkflowOf } from '../handler-types.ts';
+import type { List } from '../list.ts';
+import { expandDefinition } from '../short-forms.ts';
+import { unwrapSubmit } from '../tasks/refused-repeat.ts';
+import type { GetTaskOptions } from '../tasks/wait.ts';
 
 export type AnyWorkflow = Omit<WorkflowRequest, 'tasks'> & {
   readonly tasks: readonly TaskWithId[];

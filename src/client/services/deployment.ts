@@ -3,12 +3,12 @@
  * never affects the deployment itself.
  */
 
-import { shareAcrossCopies } from '../../model/util/instanceof.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { DeploymentView } from '../../protocol/schemas/deployments.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import { parseDurationOption } from '../duration.js';
-import { POLL_MS, refresh } from './rollout.js';
+import { shareAcrossCopies } from '../../model/util/instanceof.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import { parseDurationOption } from '../duration.ts';
+import { POLL_MS, refresh } from './rollout.ts';
 
 /**
  * The options of `applications.waitFor`.

@@ -5,13 +5,13 @@
  * every call is safe to repeat.
  */
 
-import { QuorateError } from '../../protocol/errors.js';
-import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../../protocol/exec.js';
-import type { ExecProgress, ExecStep, TerminalSize } from '../../protocol/schemas/exec.js';
-import { pause } from '../../shared/clock.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import { isRequestAtFault } from '../transport/response.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../../protocol/exec.ts';
+import type { ExecProgress, ExecStep, TerminalSize } from '../../protocol/schemas/exec.ts';
+import { pause } from '../../shared/clock.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import { isRequestAtFault } from '../transport/response.ts';
 
 /**
  * A destination for output, such as a Node.js stream. The command waits while the writer is busy.

@@ -5,13 +5,13 @@
  * the rollout itself.
  */
 
-import { isPreflightId } from '../../model/tasks/kind.js';
-import { shell } from '../../model/text/shell.js';
-import { shareAcrossCopies } from '../../model/util/instanceof.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { ServiceView } from '../../protocol/schemas/services.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import { parseDurationOption } from '../duration.js';
+import { isPreflightId } from '../../model/tasks/kind.ts';
+import { shell } from '../../model/text/shell.ts';
+import { shareAcrossCopies } from '../../model/util/instanceof.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { ServiceView } from '../../protocol/schemas/services.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import { parseDurationOption } from '../duration.ts';
 
 /**
  * The options of `services.waitFor`.

@@ -1,9 +1,9 @@
-import { fromProblem, QuorateError } from '../../protocol/errors.js';
-import type { BodyOf } from '../../protocol/http.js';
-import { type BulkRoute, MISSING_BULK_ROUTE } from '../../protocol/routes/tasks.js';
-import type { Caller } from '../caller.js';
-import { toErrorCode } from '../errors.js';
-import type { ByHandler } from '../handler-types.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import type { BodyOf } from '../../protocol/http.ts';
+import { type BulkRoute, MISSING_BULK_ROUTE } from '../../protocol/routes/tasks.ts';
+import type { Caller } from '../caller.ts';
+import { toErrorCode } from '../errors.ts';
+import type { ByHandler } from '../handler-types.ts';
 
 /** Selects the tasks of a call such as `cancelTasks`: by the fields of a list, or by `ids`. */
 export type BulkFilter<Name extends string = string> = ByHandler<

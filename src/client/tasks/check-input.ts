@@ -1,6 +1,6 @@
 /** The one check for inputs, results, signals, checkpoints and chunks, which must all be JSON. */
 import { types } from 'node:util';
-import { MAX_JSON_DEPTH } from '../../model/task.js';
+import { MAX_JSON_DEPTH } from '../../model/task.ts';
 import {
   findPrivateField,
   getClassName,
@@ -8,9 +8,9 @@ import {
   hasToJson,
   isInstance,
   listClassMembers,
-} from '../../model/util/class-members.js';
-import { isLargeBigInt, ParsedJson, RawNumber } from '../../model/util/json-numbers.js';
-import { InvalidInputError } from '../../protocol/handlers.js';
+} from '../../model/util/class-members.ts';
+import { isLargeBigInt, ParsedJson, RawNumber } from '../../model/util/json-numbers.ts';
+import { InvalidInputError } from '../../protocol/handlers.ts';
 
 export interface CheckOptions {
   /** The check of 0.13.0, which lets an instance lose its getters, and refuses every bigint. */

@@ -1,4 +1,4 @@
-import { QuorateError } from '../../protocol/errors.js';
+import { QuorateError } from '../../protocol/errors.ts';
 
 /**
  * Turns any key, such as the `idempotencyKey` of a step, into an `id` for a task or workflow, so

@@ -1,4 +1,4 @@
-import { type Clock, pause } from '../../shared/clock.js';
+import { type Clock, pause } from '../../shared/clock.ts';
 
 /** This is less than the transport's 256 connections, so that some remain for short requests. */
 const MAX_LONG_POLLS = 200;

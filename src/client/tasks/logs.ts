@@ -1,12 +1,12 @@
-import { QuorateError } from '../../protocol/errors.js';
-import type { QueryOf } from '../../protocol/http.js';
-import { MAX_PAGE_BYTES, PAGE_BYTES } from '../../protocol/log-frames.js';
-import type { LogOffset, LogPage } from '../../protocol/schemas/logs.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import type { RetryLimits } from '../transport/retry.js';
-import { HeldTail } from './held-tail.js';
-import type { Followers } from './log-polls.js';
-import { splitByStream, splitByTime } from './output.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { QueryOf } from '../../protocol/http.ts';
+import { MAX_PAGE_BYTES, PAGE_BYTES } from '../../protocol/log-frames.ts';
+import type { LogOffset, LogPage } from '../../protocol/schemas/logs.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import type { RetryLimits } from '../transport/retry.ts';
+import { HeldTail } from './held-tail.ts';
+import type { Followers } from './log-polls.ts';
+import { splitByStream, splitByTime } from './output.ts';
 
 export type { LogOffset };
 

@@ -1,10 +1,10 @@
-import type { AbortedStepsChoice } from '../../model/steps/history.js';
-import { fromProblem, QuorateError } from '../../protocol/errors.js';
-import type { BodyOf } from '../../protocol/http.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { type Caller, isRejectedRepeat } from '../caller.js';
-import { toErrorCode } from '../errors.js';
-import { explainMissingRoute } from './bulk.js';
+import type { AbortedStepsChoice } from '../../model/steps/history.ts';
+import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import type { BodyOf } from '../../protocol/http.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { type Caller, isRejectedRepeat } from '../caller.ts';
+import { toErrorCode } from '../errors.ts';
+import { explainMissingRoute } from './bulk.ts';
 
 export interface RetryChoices {
   readonly fresh?: boolean;

@@ -5,7 +5,7 @@
  */
 
 import { isUtf8 } from 'node:buffer';
-import type { AttemptResult } from '../../model/task.js';
+import type { AttemptResult } from '../../model/task.ts';
 import {
   decodeTimes,
   encodeTimes,
@@ -13,8 +13,8 @@ import {
   sliceMarks,
   splitOutput,
   type TimeMark,
-} from '../../model/tasks/output-times.js';
-import type { RawOutput } from '../../protocol/log-frames.js';
+} from '../../model/tasks/output-times.ts';
+import type { RawOutput } from '../../protocol/log-frames.ts';
 
 /** stdout and stderr as stored in results and logs: see NO_RESULT in model/task.ts. */
 export type EncodedOutput = Pick<

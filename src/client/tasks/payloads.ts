@@ -1,8 +1,8 @@
 /* Replaces the inputs of tasks by their payloads, which is the serialized form that is sent. */
 
-import type { SerializedValue } from '../../model/tasks/payload.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { encodeValue } from '../../shared/payload.js';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import { encodeValue } from '../../shared/payload.ts';
 
 /**
  * Serializes the inputs of a handler. PERF: doing this early lets the garbage collector free the

@@ -10,11 +10,11 @@
  * python/quorate/client/_managers.py has the same rule.
  */
 
-import { fromProblem, QuorateError } from '../../protocol/errors.js';
-import type { ResponseOf } from '../../protocol/http.js';
-import { isConclusive } from '../../protocol/repeats.js';
-import type { RouteName } from '../../protocol/routes.js';
-import type { OperationResult } from '../transport/retry.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import type { ResponseOf } from '../../protocol/http.ts';
+import { isConclusive } from '../../protocol/repeats.ts';
+import type { RouteName } from '../../protocol/routes.ts';
+import type { OperationResult } from '../transport/retry.ts';
 
 /** `subject` names what was submitted, such as `task a`. `reason` says why the repeat failed. */
 export const mayHaveBeenSubmitted = (subject: string, reason: string): QuorateError =>

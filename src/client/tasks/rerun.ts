@@ -1,7 +1,7 @@
-import type { SubmitResult } from '../../protocol/schemas/tasks.js';
-import { type Caller, isRejectedRepeat } from '../caller.js';
-import { withTaskId } from '../errors.js';
-import { unwrapSubmit } from './refused-repeat.js';
+import type { SubmitResult } from '../../protocol/schemas/tasks.ts';
+import { type Caller, isRejectedRepeat } from '../caller.ts';
+import { withTaskId } from '../errors.ts';
+import { unwrapSubmit } from './refused-repeat.ts';
 
 export const TASK_ID_LENGTH = 24;
 

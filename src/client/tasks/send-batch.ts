@@ -16,18 +16,18 @@ import {
   fromProblem,
   type Problem,
   QuorateError,
-} from '../../protocol/errors.js';
-import { isConclusive, RETRYABLE_CODES } from '../../protocol/repeats.js';
-import type { SubmitRequest, SubmitResult } from '../../protocol/schemas/tasks.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import { toRejectedResult } from '../errors.js';
+} from '../../protocol/errors.ts';
+import { isConclusive, RETRYABLE_CODES } from '../../protocol/repeats.ts';
+import type { SubmitRequest, SubmitResult } from '../../protocol/schemas/tasks.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import { toRejectedResult } from '../errors.ts';
 import {
   execute,
   type OperationResult,
   overloadBackoffMs,
   type RetryContext,
-} from '../transport/retry.js';
-import { mayHaveBeenSubmitted } from './refused-repeat.js';
+} from '../transport/retry.ts';
+import { mayHaveBeenSubmitted } from './refused-repeat.ts';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {

@@ -4,7 +4,7 @@
  * such submit has a `callerId`, with which the managers tell the callers apart.
  */
 
-import type { SubmitResult, TaskRequest, TaskView } from '../../protocol/schemas/tasks.js';
+import type { SubmitResult, TaskRequest, TaskView } from '../../protocol/schemas/tasks.ts';
 
 /** Whether a caller who gives up may cancel its task. It must then pass `unlessJoined`. */
 export function mayCancel(

@@ -11,10 +11,10 @@
  *   holds its response briefly, to include the results of quick tasks, which saves a poll.
  */
 
-import { QuorateError } from '../../protocol/errors.js';
-import type { Clock } from '../../shared/clock.js';
-import { getOrderKey } from './group-order.js';
-import { type BatchOptions, BatchSender, type Submission } from './send-batch.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { getOrderKey } from './group-order.ts';
+import { type BatchOptions, BatchSender, type Submission } from './send-batch.ts';
 
 const MAX_BATCH_TASKS = 1000;
 const MAX_BATCH_BYTES = 4 << 20;

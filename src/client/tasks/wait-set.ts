@@ -9,14 +9,14 @@
  * set. Behind a load balancer, overlapping-polls.ts sends copies of a request that may have reached
  * a hung manager.
  */
-import { fromProblem, type Problem } from '../../protocol/errors.js';
-import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../../protocol/routes/tasks.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import type { WaitRequest, WaitResult } from '../../protocol/schemas/waits.js';
-import type { Caller } from '../caller.js';
-import { toErrorCode } from '../errors.js';
-import { OverlappingTransport } from '../transport/overlapping-polls.js';
-import { execute, type RetryContext } from '../transport/retry.js';
+import { fromProblem, type Problem } from '../../protocol/errors.ts';
+import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../../protocol/routes/tasks.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import type { WaitRequest, WaitResult } from '../../protocol/schemas/waits.ts';
+import type { Caller } from '../caller.ts';
+import { toErrorCode } from '../errors.ts';
+import { OverlappingTransport } from '../transport/overlapping-polls.ts';
+import { execute, type RetryContext } from '../transport/retry.ts';
 
 /** The length of a long poll. Proxies must allow 30 s of silence. */
 export const POLL_MS = 20_000;

@@ -1,17 +1,17 @@
 import { setMaxListeners } from 'node:events';
-import { isId } from '../../model/ids.js';
-import type { Progress } from '../../model/task.js';
-import { shareAcrossCopies } from '../../model/util/instanceof.js';
-import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Caller } from '../caller.js';
-import { checkOptions } from '../check-options.js';
-import { parseDurationOption } from '../duration.js';
-import { withTaskId } from '../errors.js';
-import type { Managers } from '../managers/find-leader.js';
-import { Semaphore } from '../semaphore.js';
-import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.js';
+import { isId } from '../../model/ids.ts';
+import type { Progress } from '../../model/task.ts';
+import { shareAcrossCopies } from '../../model/util/instanceof.ts';
+import { type ErrorCode, QuorateError } from '../../protocol/errors.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Caller } from '../caller.ts';
+import { checkOptions } from '../check-options.ts';
+import { parseDurationOption } from '../duration.ts';
+import { withTaskId } from '../errors.ts';
+import type { Managers } from '../managers/find-leader.ts';
+import { Semaphore } from '../semaphore.ts';
+import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.ts';
 
 /** The options of `getTask` and `workflows.get`. */
 export interface GetTaskOptions {

@@ -1,6 +1,6 @@
-import type { Transport } from '../../protocol/transport.js';
-import { createTrust } from '../access/trust.js';
-import { type Download, HttpTransport, type HttpTransportOptions } from './transport.js';
+import type { Transport } from '../../protocol/transport.ts';
+import { createTrust } from '../access/trust.ts';
+import { type Download, HttpTransport, type HttpTransportOptions } from './transport.ts';
 
 export type { HttpTransportOptions };
 

@@ -1,20 +1,20 @@
-import type { EventLine } from '../../protocol/events.js';
-import type { RequestInput } from '../../protocol/http.js';
-import type { LocalRequest, LocalResponse } from '../../protocol/local-messages.js';
-import { type RouteName, routes } from '../../protocol/routes.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import { bearer } from '../../protocol/token.js';
+import type { EventLine } from '../../protocol/events.ts';
+import type { RequestInput } from '../../protocol/http.ts';
+import type { LocalRequest, LocalResponse } from '../../protocol/local-messages.ts';
+import { type RouteName, routes } from '../../protocol/routes.ts';
+import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
+import { bearer } from '../../protocol/token.ts';
 import type {
   RequestOptions,
   RequestResult,
   StreamResult,
   Transport,
   WatchOptions,
-} from '../../protocol/transport.js';
-import type { Clock } from '../../shared/clock.js';
-import { decodeToValues } from '../../shared/payload.js';
-import { encodeRequest } from './request.js';
-import { unreachable } from './response.js';
+} from '../../protocol/transport.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { decodeToValues } from '../../shared/payload.ts';
+import { encodeRequest } from './request.ts';
+import { unreachable } from './response.ts';
 
 type Result = RequestResult<RouteName>;
 

@@ -1,4 +1,4 @@
-import { getSocketPath } from './unix-socket.js';
+import { getSocketPath } from './unix-socket.ts';
 
 /** Whether the manager with this base URL is on this machine. */
 export function isLoopback(address: string): boolean {

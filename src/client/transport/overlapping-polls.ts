@@ -23,10 +23,10 @@
  * The technique is known as hedged requests (Dean and Barroso, "The Tail at Scale").
  * python/quorate/client/_overlap.py follows the same rules.
  */
-import type { RequestInput } from '../../protocol/http.js';
-import type { RequestOptions, RequestResult, UnaryTransport } from '../../protocol/transport.js';
-import type { Timer } from '../../shared/clock.js';
-import type { RetryContext } from './retry.js';
+import type { RequestInput } from '../../protocol/http.ts';
+import type { RequestOptions, RequestResult, UnaryTransport } from '../../protocol/transport.ts';
+import type { Timer } from '../../shared/clock.ts';
+import type { RetryContext } from './retry.ts';
 
 const FIRST_COPY_MS = 400;
 const RENEW_MS = 5000;

@@ -7,10 +7,10 @@
 import { Agent, type AgentOptions, type ClientRequest } from 'node:http';
 import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
-import { connectToSocket } from '../../../system/local-socket.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { hostNames } from '../../shared/host-names.js';
-import { getSocketPath } from './unix-socket.js';
+import { connectToSocket } from '../../../system/local-socket.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { hostNames } from '../../shared/host-names.ts';
+import { getSocketPath } from './unix-socket.ts';
 
 /** Options for tls.connect of Node.js. */
 export interface TlsOptions {

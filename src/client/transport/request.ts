@@ -1,11 +1,11 @@
 import { types } from 'node:util';
-import { stringifyJson } from '../../model/util/json-numbers.js';
-import type { Problem } from '../../protocol/errors.js';
-import type { RequestInput } from '../../protocol/http.js';
-import type { Route } from '../../protocol/routes/route.js';
-import { type RouteName, routes } from '../../protocol/routes.js';
-import type { WithDates } from '../handler-types.js';
-import { errorMessage, rejected } from './response.js';
+import { stringifyJson } from '../../model/util/json-numbers.ts';
+import type { Problem } from '../../protocol/errors.ts';
+import type { RequestInput } from '../../protocol/http.ts';
+import type { Route } from '../../protocol/routes/route.ts';
+import { type RouteName, routes } from '../../protocol/routes.ts';
+import type { WithDates } from '../handler-types.ts';
+import { errorMessage, rejected } from './response.ts';
 
 /** An encoded HTTP request. */
 export interface EncodedRequest {

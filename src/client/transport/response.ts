@@ -13,14 +13,14 @@ import {
   problem,
   QuorateError,
   TOKEN_HINT,
-} from '../../protocol/errors.js';
-import type { ResponseOf } from '../../protocol/http.js';
-import { LOG_FRAME_TYPE } from '../../protocol/log-frames.js';
-import type { RouteName } from '../../protocol/routes.js';
-import type { LeaderResponse } from '../../protocol/schemas/cluster.js';
-import type { RequestResult, Unreachable } from '../../protocol/transport.js';
-import { decodeFrame } from '../../shared/log-frames.js';
-import { tryParseObject } from '../../shared/try-read.js';
+} from '../../protocol/errors.ts';
+import type { ResponseOf } from '../../protocol/http.ts';
+import { LOG_FRAME_TYPE } from '../../protocol/log-frames.ts';
+import type { RouteName } from '../../protocol/routes.ts';
+import type { LeaderResponse } from '../../protocol/schemas/cluster.ts';
+import type { RequestResult, Unreachable } from '../../protocol/transport.ts';
+import { decodeFrame } from '../../shared/log-frames.ts';
+import { tryParseObject } from '../../shared/try-read.ts';
 
 /**
  * Whether repeating the request would give the same error. That holds for the statuses below 429

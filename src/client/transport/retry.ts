@@ -21,21 +21,21 @@
  *   and `overloaded` tell the caller that nothing has happened.
  */
 
-import { type Problem, QuorateError } from '../../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../protocol/http.js';
+import { type Problem, QuorateError } from '../../protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../../protocol/http.ts';
 import {
   CALL_ID_LENGTH,
   takesStamp,
   UNKNOWN_TERM,
   type WriteStamp,
-} from '../../protocol/late-write-headers.js';
-import { RETRYABLE_CODES, USABLE_WINDOW_SHARE } from '../../protocol/repeats.js';
-import { isSubmit, isWrite, type RouteName, routes } from '../../protocol/routes.js';
-import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import { jitter, type Random, randomString, systemRandom } from '../../shared/random.js';
-import { parseDurationOption } from '../duration.js';
-import type { Managers } from '../managers/find-leader.js';
+} from '../../protocol/late-write-headers.ts';
+import { RETRYABLE_CODES, USABLE_WINDOW_SHARE } from '../../protocol/repeats.ts';
+import { isSubmit, isWrite, type RouteName, routes } from '../../protocol/routes.ts';
+import type { RequestResult, UnaryTransport, Unreachable } from '../../protocol/transport.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import { jitter, type Random, randomString, systemRandom } from '../../shared/random.ts';
+import { parseDurationOption } from '../duration.ts';
+import type { Managers } from '../managers/find-leader.ts';
 
 export interface RetryContext {
   readonly transport: UnaryTransport;

@@ -1,21 +1,21 @@
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import type { RequestInput } from '../../protocol/http.js';
-import type { LocalRequest } from '../../protocol/local-messages.js';
-import type { RouteName } from '../../protocol/routes.js';
+import type { RequestInput } from '../../protocol/http.ts';
+import type { LocalRequest } from '../../protocol/local-messages.ts';
+import type { RouteName } from '../../protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
   OFFER_HEADER,
   SUBMIT_SOCKET_PATH,
-} from '../../protocol/submit-socket.js';
-import { bearer } from '../../protocol/token.js';
-import type { RequestOptions, RequestResult } from '../../protocol/transport.js';
-import { type Clock, systemClock, type Timer } from '../../shared/clock.js';
-import { createTrust } from '../access/trust.js';
-import { LocalTransport } from './local.js';
-import { HttpTransport, MAX_RESPONSE_BYTES } from './transport.js';
+} from '../../protocol/submit-socket.ts';
+import { bearer } from '../../protocol/token.ts';
+import type { RequestOptions, RequestResult } from '../../protocol/transport.ts';
+import { type Clock, systemClock, type Timer } from '../../shared/clock.ts';
+import { createTrust } from '../access/trust.ts';
+import { LocalTransport } from './local.ts';
+import { HttpTransport, MAX_RESPONSE_BYTES } from './transport.ts';
 
 /**
  * A socket is opened after this many offers with at most MAX_GAP_MS between them. A short script

@@ -1,12 +1,12 @@
 import { type ClientRequest, request as httpRequest, type IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
-import { type NumberParser, toBigInt } from '../../model/util/json-numbers.js';
-import type { EventLine } from '../../protocol/events.js';
-import type { QueryOf, RequestInput } from '../../protocol/http.js';
-import { toStampHeaders } from '../../protocol/late-write-headers.js';
-import { LOG_BYTES_HEADER } from '../../protocol/log-frames.js';
-import { LineSplitter } from '../../protocol/ndjson.js';
-import type { Route } from '../../protocol/routes/route.js';
+import { type NumberParser, toBigInt } from '../../model/util/json-numbers.ts';
+import type { EventLine } from '../../protocol/events.ts';
+import type { QueryOf, RequestInput } from '../../protocol/http.ts';
+import { toStampHeaders } from '../../protocol/late-write-headers.ts';
+import { LOG_BYTES_HEADER } from '../../protocol/log-frames.ts';
+import { LineSplitter } from '../../protocol/ndjson.ts';
+import type { Route } from '../../protocol/routes/route.ts';
 import {
   BUSY_HEADER,
   FORWARDED_HEADER,
@@ -16,9 +16,9 @@ import {
   type RouteName,
   routes,
   TIMEOUT_HEADER,
-} from '../../protocol/routes.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import { bearer, needsTls, pinsCa } from '../../protocol/token.js';
+} from '../../protocol/routes.ts';
+import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
+import { bearer, needsTls, pinsCa } from '../../protocol/token.ts';
 import type {
   CallFailure,
   RequestOptions,
@@ -26,15 +26,15 @@ import type {
   StreamResult,
   Transport,
   WatchOptions,
-} from '../../protocol/transport.js';
-import { type Clock, systemClock } from '../../shared/clock.js';
-import { hostNames } from '../../shared/host-names.js';
-import { decodeToValues, decodeValue } from '../../shared/payload.js';
-import { parseDurationOption } from '../duration.js';
-import { LineQueue } from './line-queue.js';
-import { ConnectionPool, type PoolOptions, type Redirect, type Trust } from './pool.js';
-import { type EncodedRequest, encodeRequest } from './request.js';
-import { parseResponse, rejected, toUnreachable, unreachable } from './response.js';
+} from '../../protocol/transport.ts';
+import { type Clock, systemClock } from '../../shared/clock.ts';
+import { hostNames } from '../../shared/host-names.ts';
+import { decodeToValues, decodeValue } from '../../shared/payload.ts';
+import { parseDurationOption } from '../duration.ts';
+import { LineQueue } from './line-queue.ts';
+import { ConnectionPool, type PoolOptions, type Redirect, type Trust } from './pool.ts';
+import { type EncodedRequest, encodeRequest } from './request.ts';
+import { parseResponse, rejected, toUnreachable, unreachable } from './response.ts';
 
 /** The options of `createHttpTransport`. */
 export interface HttpTransportOptions {

@@ -1,6 +1,6 @@
 /** A manager that opens no port has the address `http+unix://PATH`, with PATH percent-encoded. */
 import type { Socket } from 'node:net';
-import { connectToSocket } from '../../../system/local-socket.js';
+import { connectToSocket } from '../../../system/local-socket.ts';
 
 const SCHEME = 'http+unix://';
 

@@ -12,10 +12,10 @@ import {
   type EventPosition,
   formatWorkerActor,
   TASK_STATE_CODES,
-} from '../../model/event.js';
-import { revision } from '../../model/ids.js';
-import type { ClusterTime } from '../../model/time.js';
-import { asBuffer, CodecError } from './bytes.js';
+} from '../../model/event.ts';
+import { revision } from '../../model/ids.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { asBuffer, CodecError } from './bytes.ts';
 import {
   ACTOR,
   EVENTS_VERSION,
@@ -27,7 +27,7 @@ import {
   TASK_BY_ID,
   TASK_BY_ORDINAL,
   WORKER_OF_NODE,
-} from './event-writer.js';
+} from './event-writer.ts';
 
 /** The lead byte of a task's event has two bits for the operation, and three for each state. */
 const OPERATION_MASK = 0xc0;

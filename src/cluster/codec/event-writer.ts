@@ -23,9 +23,9 @@
  *   the same, on a node    0xc3                          the same, node
  */
 
-import { type EventPosition, TASK_STATE_CODES } from '../../model/event.js';
-import type { TaskState } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
+import { type EventPosition, TASK_STATE_CODES } from '../../model/event.ts';
+import type { TaskState } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
 
 export const EVENTS_VERSION = 2;
 export const SUBMITTED = 0;

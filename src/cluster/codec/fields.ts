@@ -4,9 +4,9 @@
  * the table.
  */
 
-import type { Json } from '../../model/task.js';
-import { CodecError } from './bytes.js';
-import { sameJson, validateJson } from './json.js';
+import type { Json } from '../../model/task.ts';
+import { CodecError } from './bytes.ts';
+import { sameJson, validateJson } from './json.ts';
 
 const same = (a: unknown, b: unknown): boolean =>
   a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));

@@ -1,8 +1,8 @@
 /* Checks, measures and compares the JSON values that go into the log. */
 
-import { EMPTY_MAP, sortedKeys } from '../../model/options/types.js';
-import type { Json, StoredRun } from '../../model/task.js';
-import { RawNumber } from '../../model/util/json-numbers.js';
+import { EMPTY_MAP, sortedKeys } from '../../model/options/types.ts';
+import type { Json, StoredRun } from '../../model/task.ts';
+import { RawNumber } from '../../model/util/json-numbers.ts';
 
 /**
  * The deepest nesting that may enter the log. JSON.parse takes any depth, but JSON.stringify

@@ -7,8 +7,8 @@
  *   ["t1",["resize"],{"priority":5}] TAB {"width":80} TAB
  */
 
-import type { TaskId } from '../../model/ids.js';
-import { EMPTY_MAP } from '../../model/options/types.js';
+import type { TaskId } from '../../model/ids.ts';
+import { EMPTY_MAP } from '../../model/options/types.ts';
 import {
   type AttemptOutcome,
   type AttemptResult,
@@ -24,11 +24,11 @@ import {
   type StoredRun,
   type TaskState,
   WORKFLOW_RUN,
-} from '../../model/task.js';
-import { createSpec, withOptions } from '../../model/tasks/spec.js';
-import { asBuffer, CodecError } from './bytes.js';
-import { type PackedFields, packFields, pickFields, sameFields } from './fields.js';
-import { formatValue, parseValue } from './payload.js';
+} from '../../model/task.ts';
+import { createSpec, withOptions } from '../../model/tasks/spec.ts';
+import { asBuffer, CodecError } from './bytes.ts';
+import { type PackedFields, packFields, pickFields, sameFields } from './fields.ts';
+import { formatValue, parseValue } from './payload.ts';
 
 /** How many values a spec takes: id, run, options. */
 export const SPEC_WIDTH = 3;

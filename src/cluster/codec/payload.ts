@@ -5,14 +5,14 @@
  */
 
 import { crc32 } from 'node:zlib';
-import type { TaskSpec } from '../../model/task.js';
+import type { TaskSpec } from '../../model/task.ts';
 import type {
   EncodedPayload,
   Payload,
   SerializedValue,
   StoredValue,
-} from '../../model/tasks/payload.js';
-import { asBuffer, CodecError } from './bytes.js';
+} from '../../model/tasks/payload.ts';
+import { asBuffer, CodecError } from './bytes.ts';
 
 /** The size of the value's own record, or 0 if it has none. */
 export const recordBytes = (value: TaskSpec['input'] | undefined): number =>

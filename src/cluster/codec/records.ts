@@ -12,31 +12,31 @@
  * state/entities.ts lists the other records, which are plain JSON.
  */
 
-import type { CertificateAuthority, Token } from '../../model/access/credentials.js';
-import type { BackupStore } from '../../model/backups/store.js';
-import type { ClockSegment } from '../../model/dates.js';
-import type { EventPosition } from '../../model/event.js';
-import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
-import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+import type { CertificateAuthority, Token } from '../../model/access/credentials.ts';
+import type { BackupStore } from '../../model/backups/store.ts';
+import type { ClockSegment } from '../../model/dates.ts';
+import type { EventPosition } from '../../model/event.ts';
+import type { Epoch, Revision, Session, TaskId } from '../../model/ids.ts';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.ts';
 import {
   type FinishedState,
   type FullTask,
   TASKS_PER_UNFINISHED_PACK,
   type TaskState,
-} from '../../model/task.js';
-import type { TaskKind } from '../../model/tasks/kind.js';
-import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { ClusterVersion } from '../../model/versions.js';
-import { encodeVersioned, parseVersioned } from './bytes.js';
-import { sameJson } from './json.js';
+} from '../../model/task.ts';
+import type { TaskKind } from '../../model/tasks/kind.ts';
+import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { ClusterVersion } from '../../model/versions.ts';
+import { encodeVersioned, parseVersioned } from './bytes.ts';
+import { sameJson } from './json.ts';
 import {
   idsInUntouchedPack,
   isUntouchedPack,
   tasksInUntouchedPack,
   untouchedPackText,
-} from './submitted-pack.js';
-import { decodeTask, encodeTask } from './task-record.js';
+} from './submitted-pack.ts';
+import { decodeTask, encodeTask } from './task-record.ts';
 
 /**
  * The first byte of a record. A record of another version is rejected. Once released, the format

@@ -8,10 +8,10 @@
  *   [series, series, ...] TAB id TAB input TAB id TAB input ... TAB
  */
 
-import type { Revision, TaskId } from '../../model/ids.js';
-import type { FullTask } from '../../model/task.js';
-import { createTask } from '../../model/tasks/spec.js';
-import { CodecError, parseVersioned } from './bytes.js';
+import type { Revision, TaskId } from '../../model/ids.ts';
+import type { FullTask } from '../../model/task.ts';
+import { createTask } from '../../model/tasks/spec.ts';
+import { CodecError, parseVersioned } from './bytes.ts';
 import {
   isPrintableAscii,
   jsonWithTexts,
@@ -21,8 +21,8 @@ import {
   sameHandlerAndOptions,
   TabbedTexts,
   tabbedInput,
-} from './packing.js';
-import { isUntouched } from './task-record.js';
+} from './packing.ts';
+import { isUntouched } from './task-record.ts';
 
 type Series = readonly [
   count: number,

@@ -8,18 +8,18 @@
  * - ANY: Every other task.
  */
 
-import type { Epoch, NodeId, Revision } from '../../model/ids.js';
+import type { Epoch, NodeId, Revision } from '../../model/ids.ts';
 import {
   type Attempt,
   type FullSpec,
   type FullTask,
   NEW_ATTEMPT,
   NEW_STATUS,
-} from '../../model/task.js';
-import { createTask } from '../../model/tasks/spec.js';
-import type { ClusterTime } from '../../model/time.js';
-import { asBuffer, CodecError } from './bytes.js';
-import { hasDefaults, type PackedFields, packFields, pickFields } from './fields.js';
+} from '../../model/task.ts';
+import { createTask } from '../../model/tasks/spec.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { asBuffer, CodecError } from './bytes.ts';
+import { hasDefaults, type PackedFields, packFields, pickFields } from './fields.ts';
 import {
   jsonWithTexts,
   packOptions,
@@ -30,7 +30,7 @@ import {
   tabbedInput,
   unpackResult,
   unpackSpec,
-} from './packing.js';
+} from './packing.ts';
 
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;

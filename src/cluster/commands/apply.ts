@@ -1,19 +1,19 @@
-import type { Command, CommandBatch, Outcome } from '../../model/command.js';
-import type { Revision } from '../../model/ids.js';
-import type { Call } from '../../model/repeated-call.js';
-import { invariant } from '../../model/util/invariant.js';
-import { settleQueues } from '../state/queues/table.js';
-import { anyPlaceable, releaseDue } from '../state/queues/waiting-tasks.js';
-import type { ApplyContext, ApplyResult, ClusterState, RecordLookup } from '../state/state.js';
-import { deleteDroppedHistories } from '../state/steps/records.js';
-import { releaseStatuses } from '../state/tasks/change.js';
-import { correctTasks } from './clock.js';
-import { describeApplied } from './deployments/apply-manifest.js';
-import { advanceNodes } from './nodes/registry.js';
-import { endDueWaits } from './steps/waits.js';
-import { checkPermission, getRule } from './table.js';
-import { failOverdueTasks } from './tasks/deadlines.js';
-import { advanceGraph } from './workflows/advance.js';
+import type { Command, CommandBatch, Outcome } from '../../model/command.ts';
+import type { Revision } from '../../model/ids.ts';
+import type { Call } from '../../model/repeated-call.ts';
+import { invariant } from '../../model/util/invariant.ts';
+import { settleQueues } from '../state/queues/table.ts';
+import { anyPlaceable, releaseDue } from '../state/queues/waiting-tasks.ts';
+import type { ApplyContext, ApplyResult, ClusterState, RecordLookup } from '../state/state.ts';
+import { deleteDroppedHistories } from '../state/steps/records.ts';
+import { releaseStatuses } from '../state/tasks/change.ts';
+import { correctTasks } from './clock.ts';
+import { describeApplied } from './deployments/apply-manifest.ts';
+import { advanceNodes } from './nodes/registry.ts';
+import { endDueWaits } from './steps/waits.ts';
+import { checkPermission, getRule } from './table.ts';
+import { failOverdueTasks } from './tasks/deadlines.ts';
+import { advanceGraph } from './workflows/advance.ts';
 
 /**
  * Applies the commands of one log entry. This function is pure and deterministic, and gives every

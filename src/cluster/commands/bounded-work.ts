@@ -1,5 +1,5 @@
-import type { ApplyContext } from '../state/state.js';
-import { PackBudget } from '../state/tasks/pack-budget.js';
+import type { ApplyContext } from '../state/state.ts';
+import { PackBudget } from '../state/tasks/pack-budget.ts';
 
 /**
  * Does one kind of due work in a batch, and leaves the rest to later batches. Repeats `step` while

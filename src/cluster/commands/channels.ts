@@ -1,8 +1,8 @@
 /* A *channel* is a receiver, such as a webhook, to which the leader announces alerts. */
 
-import { acceptsAlert, type Channel, MAX_CHANNELS } from '../../model/channel.js';
-import type { CommandOf, Outcome } from '../../model/command.js';
-import type { ApplyContext, ClusterState } from '../state/state.js';
+import { acceptsAlert, type Channel, MAX_CHANNELS } from '../../model/channel.ts';
+import type { CommandOf, Outcome } from '../../model/command.ts';
+import type { ApplyContext, ClusterState } from '../state/state.ts';
 
 function store({ notifications, dirty }: ClusterState, channel: Channel): void {
   notifications.channels.set(channel.name, channel);

@@ -7,13 +7,13 @@
  * The mapping is a list of *clock segments*, with one for each period in which the cluster was up.
  */
 
-import type { CommandOf, Outcome } from '../../model/command.js';
-import { getCorrectedMs, lastClockSegment, type Sweep } from '../../model/dates.js';
-import { getCorrection } from '../state/clock-corrections.js';
-import { dequeue } from '../state/queues/waiting-tasks.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
-import { changeOptions } from '../state/tasks/change.js';
-import { requeue } from './tasks/create.js';
+import type { CommandOf, Outcome } from '../../model/command.ts';
+import { getCorrectedMs, lastClockSegment, type Sweep } from '../../model/dates.ts';
+import { getCorrection } from '../state/clock-corrections.ts';
+import { dequeue } from '../state/queues/waiting-tasks.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.ts';
+import { changeOptions } from '../state/tasks/change.ts';
+import { requeue } from './tasks/create.ts';
 
 /** Beyond this the oldest clock segment is dropped. */
 const MAX_CLOCK_SEGMENTS = 100;

@@ -10,9 +10,9 @@
  * handshake with `versionTooOld`.
  */
 
-import type { Command, CommandOf, Outcome } from '../../model/command.js';
-import { type Json, TASK_OPTIONS } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
+import type { Command, CommandOf, Outcome } from '../../model/command.ts';
+import { type Json, TASK_OPTIONS } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
 import {
   type ClusterVersion,
   findRelease,
@@ -22,10 +22,10 @@ import {
   OLDEST_DATA_VERSION,
   OLDEST_PEER_VERSION,
   type Versions,
-} from '../../model/versions.js';
-import { sameJson } from '../codec/json.js';
-import type { ApplyContext } from '../state/state.js';
-import { beginRecordingRemovals } from './tasks/removals.js';
+} from '../../model/versions.ts';
+import { sameJson } from '../codec/json.ts';
+import type { ApplyContext } from '../state/state.ts';
+import { beginRecordingRemovals } from './tasks/removals.ts';
 
 /** Sets or cancels the next version. */
 export function planVersion(

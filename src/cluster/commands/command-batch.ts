@@ -7,15 +7,15 @@
  * 4. If there are payloads (inputs and results that are stored apart), END_OF_TEXT and their bytes.
  */
 
-import type { AssignedPair, Command, CommandBatch, ReportItem } from '../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
-import type { InstanceStatus } from '../../model/service.js';
-import type { HistoryWrite } from '../../model/steps/history.js';
-import type { Progress, TaskTemplate } from '../../model/task.js';
-import { pickHints, type RetryHints } from '../../model/tasks/attempts.js';
-import type { Payload } from '../../model/tasks/payload.js';
-import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.js';
-import { assertJson } from '../codec/fields.js';
+import type { AssignedPair, Command, CommandBatch, ReportItem } from '../../model/command.ts';
+import type { Epoch, NodeId, TaskId } from '../../model/ids.ts';
+import type { InstanceStatus } from '../../model/service.ts';
+import type { HistoryWrite } from '../../model/steps/history.ts';
+import type { Progress, TaskTemplate } from '../../model/task.ts';
+import { pickHints, type RetryHints } from '../../model/tasks/attempts.ts';
+import type { Payload } from '../../model/tasks/payload.ts';
+import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.ts';
+import { assertJson } from '../codec/fields.ts';
 import {
   jsonWithTexts,
   packOptions,
@@ -27,9 +27,9 @@ import {
   tabbedInput,
   unpackResult,
   unpackSpec,
-} from '../codec/packing.js';
-import { toBytes } from '../codec/payload.js';
-import { isCommandType } from './table.js';
+} from '../codec/packing.ts';
+import { toBytes } from '../codec/payload.ts';
+import { isCommandType } from './table.ts';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;

@@ -8,10 +8,10 @@
  * task alone. Reasons: docs/decisions/code.md#a-caller-who-gives-up.
  */
 
-import type { Outcome } from '../../model/command.js';
-import type { TaskId } from '../../model/ids.js';
-import type { ApplyContext, ClusterState } from '../state/state.js';
-import { changeTask } from '../state/tasks/change.js';
+import type { Outcome } from '../../model/command.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { ApplyContext, ClusterState } from '../state/state.ts';
+import { changeTask } from '../state/tasks/change.ts';
 
 /** Records that the submit with this outcome has created or joined its task. */
 export function recordCaller(context: ApplyContext, outcome: Outcome, callerId?: string): void {

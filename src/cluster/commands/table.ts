@@ -1,15 +1,15 @@
 /* The table of all commands. apply.ts looks up each command here, checks it, and applies it. */
 
-import { toScope } from '../../model/access/scope.js';
-import type { Command, CommandOf, Outcome, Rejection, Subject } from '../../model/command.js';
-import { ANONYMOUS_ACTOR } from '../../model/event.js';
-import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
-import { epoch, session } from '../../model/ids.js';
-import { toSecretId } from '../../model/secret.js';
-import { WORKER_OF_NODE } from '../codec/event-writer.js';
-import { checkApplication } from '../queries/deployments/applications.js';
-import type { Reader } from '../queries/workflows/workflows.js';
-import type { ApplyContext } from '../state/state.js';
+import { toScope } from '../../model/access/scope.ts';
+import type { Command, CommandOf, Outcome, Rejection, Subject } from '../../model/command.ts';
+import { ANONYMOUS_ACTOR } from '../../model/event.ts';
+import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.ts';
+import { epoch, session } from '../../model/ids.ts';
+import { toSecretId } from '../../model/secret.ts';
+import { WORKER_OF_NODE } from '../codec/event-writer.ts';
+import { checkApplication } from '../queries/deployments/applications.ts';
+import type { Reader } from '../queries/workflows/workflows.ts';
+import type { ApplyContext } from '../state/state.ts';
 import {
   addCa,
   addLogin,
@@ -18,7 +18,7 @@ import {
   removeLogin,
   removeToken,
   setRecoveryKey,
-} from './access/credentials.js';
+} from './access/credentials.ts';
 import {
   checkCertificate,
   checkCluster,
@@ -30,44 +30,44 @@ import {
   checkServiceUpsert,
   checkTask,
   checkVolume,
-} from './access/permissions.js';
-import { deleteBackup, recordBackup, setBackupStore } from './backups/store.js';
+} from './access/permissions.ts';
+import { deleteBackup, recordBackup, setBackupStore } from './backups/store.ts';
 import {
   advanceRestore,
   backUpVolume,
   recordVolumeBackup,
   restoreVolume,
-} from './backups/volumes.js';
-import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
-import { setClock } from './clock.js';
-import { planVersion, setVersion } from './cluster-version.js';
-import { advanceDeployment } from './deployments/advance.js';
-import { applyManifest } from './deployments/apply-manifest.js';
-import { changeServiceByHand } from './deployments/manual-changes.js';
-import { rollbackApplication } from './deployments/roll-back.js';
-import { issueCertificate } from './nodes/owners.js';
-import { loseNode, registerNode, removeNode, setDraining } from './nodes/registry.js';
-import { resumeAfter } from './queues/ordered-groups.js';
-import { pause, pauseGroup, resume, resumeGroup } from './queues/pause.js';
-import { resetQueue, upsertQueue } from './queues/settings.js';
-import { isJoined } from './repeated-calls.js';
-import { catchUpSchedule, runSchedule, triggerSchedule } from './schedules/runs.js';
-import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules/schedules.js';
-import { reconcileService } from './services/reconcile.js';
-import { removeSecret, revertSecret, setSecrets } from './services/secrets.js';
-import { upsertService } from './services/services.js';
-import { signal, wake } from './steps/signals.js';
-import { assign } from './tasks/assign.js';
-import { timeoutAttempt } from './tasks/attempts.js';
-import { cancel, cancelUnlessStarted, expireLease } from './tasks/finish.js';
-import { preempt } from './tasks/preemption.js';
-import { deleteTask, purgeTasks } from './tasks/purge.js';
-import { report } from './tasks/reports.js';
-import { retryTask, undoFinished } from './tasks/retry.js';
-import { checkRetryRights } from './tasks/retry-rights.js';
-import { submit } from './tasks/submit.js';
-import { updateTask } from './tasks/update.js';
-import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
+} from './backups/volumes.ts';
+import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.ts';
+import { setClock } from './clock.ts';
+import { planVersion, setVersion } from './cluster-version.ts';
+import { advanceDeployment } from './deployments/advance.ts';
+import { applyManifest } from './deployments/apply-manifest.ts';
+import { changeServiceByHand } from './deployments/manual-changes.ts';
+import { rollbackApplication } from './deployments/roll-back.ts';
+import { issueCertificate } from './nodes/owners.ts';
+import { loseNode, registerNode, removeNode, setDraining } from './nodes/registry.ts';
+import { resumeAfter } from './queues/ordered-groups.ts';
+import { pause, pauseGroup, resume, resumeGroup } from './queues/pause.ts';
+import { resetQueue, upsertQueue } from './queues/settings.ts';
+import { isJoined } from './repeated-calls.ts';
+import { catchUpSchedule, runSchedule, triggerSchedule } from './schedules/runs.ts';
+import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules/schedules.ts';
+import { reconcileService } from './services/reconcile.ts';
+import { removeSecret, revertSecret, setSecrets } from './services/secrets.ts';
+import { upsertService } from './services/services.ts';
+import { signal, wake } from './steps/signals.ts';
+import { assign } from './tasks/assign.ts';
+import { timeoutAttempt } from './tasks/attempts.ts';
+import { cancel, cancelUnlessStarted, expireLease } from './tasks/finish.ts';
+import { preempt } from './tasks/preemption.ts';
+import { deleteTask, purgeTasks } from './tasks/purge.ts';
+import { report } from './tasks/reports.ts';
+import { retryTask, undoFinished } from './tasks/retry.ts';
+import { checkRetryRights } from './tasks/retry-rights.ts';
+import { submit } from './tasks/submit.ts';
+import { updateTask } from './tasks/update.ts';
+import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.ts';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {

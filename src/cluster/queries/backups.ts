@@ -3,24 +3,24 @@
  * describes both procedures.
  */
 
-import { formatStore, getOverdueMs } from '../../model/backups/store.js';
+import { formatStore, getOverdueMs } from '../../model/backups/store.ts';
 import {
   getDumpCommands,
   type LastBackup,
   type VolumeBackups,
-} from '../../model/backups/volumes.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import { asRunning, getVersion, type Service } from '../../model/service.js';
-import type { ClusterTime } from '../../model/time.js';
-import { volumesOf } from '../../model/volume.js';
-import type { ClusterState, TaskEntry } from '../state/state.js';
+} from '../../model/backups/volumes.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import { asRunning, getVersion, type Service } from '../../model/service.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { volumesOf } from '../../model/volume.ts';
+import type { ClusterState, TaskEntry } from '../state/state.ts';
 import {
   getVolumeClaims,
   listServiceVolumes,
   listTaskVolumes,
-} from './deployments/applications.js';
-import { observeAll } from './services/services.js';
-import { mounts } from './volumes.js';
+} from './deployments/applications.ts';
+import { observeAll } from './services/services.ts';
+import { mounts } from './volumes.ts';
 
 /** After a backup has failed, the next task is submitted this much later at most. */
 const RETRY_MS = 300_000;

@@ -3,16 +3,16 @@
  * file converts the times in its views (docs/decisions/cluster.md#two-clocks).
  */
 
-import { type ClockSegment, toOptionDate, toWallTime } from '../../model/dates.js';
+import { type ClockSegment, toOptionDate, toWallTime } from '../../model/dates.ts';
 import {
   ATTEMPT_TIMES,
   type Attempt,
   TASK_TIMES,
   TIME_OPTION_NAMES,
   type TimeOption,
-} from '../../model/task.js';
-import type { TimeField } from '../../model/time.js';
-import type { NodeSnapshot, TaskSnapshot } from './views.js';
+} from '../../model/task.ts';
+import type { TimeField } from '../../model/time.ts';
+import type { NodeSnapshot, TaskSnapshot } from './views.ts';
 
 /** Does not compile unless `fields` has every time of the view. */
 const timeFields = <View>(fields: Record<TimeField<View>, unknown>) =>

@@ -4,13 +4,13 @@
  * pack's header is the position at which the previous pack ends.
  */
 
-import { type Event, type EventPosition, getEventType, isBefore } from '../../model/event.js';
-import { isTaskEvent } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import { asBuffer } from '../codec/bytes.js';
-import { type EventPackHeader, EventReader, readEventPackHeader } from '../codec/event-reader.js';
-import type { EventLog } from '../state/events/log.js';
-import type { RecordLookup } from '../state/tasks/finished.js';
+import { type Event, type EventPosition, getEventType, isBefore } from '../../model/event.ts';
+import { isTaskEvent } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { asBuffer } from '../codec/bytes.ts';
+import { type EventPackHeader, EventReader, readEventPackHeader } from '../codec/event-reader.ts';
+import type { EventLog } from '../state/events/log.ts';
+import type { RecordLookup } from '../state/tasks/finished.ts';
 
 /** Selects events of the log. Undefined fields match everything. */
 export interface EventLogFilter {

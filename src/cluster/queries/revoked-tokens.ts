@@ -4,16 +4,16 @@
  * that the token has stored, and that can still run code.
  */
 
-import { LEFTOVER_MOMENTS, type Leftover } from '../../model/access/credentials.js';
+import { LEFTOVER_MOMENTS, type Leftover } from '../../model/access/credentials.ts';
 import {
   type DeploymentHistory,
   type FormerSchedule,
   type FormerService,
   findInterruptedRollback,
   getLatest,
-} from '../../model/deployment.js';
-import type { Service } from '../../model/service.js';
-import type { ClusterState } from '../state/state.js';
+} from '../../model/deployment.ts';
+import type { Service } from '../../model/service.ts';
+import type { ClusterState } from '../state/state.ts';
 
 const MAX_LISTED_TASKS = 1000;
 

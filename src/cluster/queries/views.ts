@@ -4,10 +4,10 @@
  * compares the shapes.
  */
 
-import type { TaskId } from '../../model/ids.js';
-import { NODE_SPEC, type Node } from '../../model/node.js';
-import { type PendingReason, queueOf } from '../../model/queue.js';
-import { getUndoState, type UndoState } from '../../model/steps/undo.js';
+import type { TaskId } from '../../model/ids.ts';
+import { NODE_SPEC, type Node } from '../../model/node.ts';
+import { type PendingReason, queueOf } from '../../model/queue.ts';
+import { getUndoState, type UndoState } from '../../model/steps/undo.ts';
 import {
   type Attempt,
   type AttemptResult,
@@ -32,27 +32,27 @@ import {
   type TaskSpecOptions,
   type TimeOption,
   type WorkflowRun,
-} from '../../model/task.js';
-import { attemptLimit, followsRetryAfter, isStuck } from '../../model/tasks/attempts.js';
-import type { TaskKind } from '../../model/tasks/kind.js';
-import { type PayloadReader, readValue, type SerializedValue } from '../../model/tasks/payload.js';
-import type { Preemptor } from '../../model/tasks/preemption.js';
+} from '../../model/task.ts';
+import { attemptLimit, followsRetryAfter, isStuck } from '../../model/tasks/attempts.ts';
+import type { TaskKind } from '../../model/tasks/kind.ts';
+import { type PayloadReader, readValue, type SerializedValue } from '../../model/tasks/payload.ts';
+import type { Preemptor } from '../../model/tasks/preemption.ts';
 import {
   OWN_TASK_OPTIONS,
   optionsOf,
   SHARED_TASK_OPTIONS,
   withOptions,
-} from '../../model/tasks/spec.js';
-import type { ClusterTime } from '../../model/time.js';
-import { invariant } from '../../model/util/invariant.js';
-import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
-import { copyFields, pickFields } from '../codec/fields.js';
-import { isDegraded, isSlowed } from '../state/nodes/failure-rates.js';
-import { sumKept } from '../state/nodes/placement.js';
-import type { ClusterState, NodeEntry, RecordLookup } from '../state/state.js';
-import { findFinished } from '../state/tasks/finished.js';
-import { countPrefetched } from './tasks/prefetch.js';
-import { dependencyView } from './workflows/workflows.js';
+} from '../../model/tasks/spec.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { invariant } from '../../model/util/invariant.ts';
+import { fromTemplate, getCause, workflowOf } from '../../model/workflow.ts';
+import { copyFields, pickFields } from '../codec/fields.ts';
+import { isDegraded, isSlowed } from '../state/nodes/failure-rates.ts';
+import { sumKept } from '../state/nodes/placement.ts';
+import type { ClusterState, NodeEntry, RecordLookup } from '../state/state.ts';
+import { findFinished } from '../state/tasks/finished.ts';
+import { countPrefetched } from './tasks/prefetch.ts';
+import { dependencyView } from './workflows/workflows.ts';
 
 /**
  * The unfinished or finished task with this id, or null. The caller may keep the result: an

@@ -6,12 +6,12 @@
  * A directory's *generation* rises when a writer starts or ends, which reveals outdated copies.
  */
 
-import { canSee, inScope, partsOf, type Scope, scopeOf } from '../../model/access/scope.js';
-import type { VolumeBackups } from '../../model/backups/volumes.js';
-import type { NodeId } from '../../model/ids.js';
-import { queueOf } from '../../model/queue.js';
-import { getVersion, type Service } from '../../model/service.js';
-import { shell } from '../../model/text/shell.js';
+import { canSee, inScope, partsOf, type Scope, scopeOf } from '../../model/access/scope.ts';
+import type { VolumeBackups } from '../../model/backups/volumes.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { queueOf } from '../../model/queue.ts';
+import { getVersion, type Service } from '../../model/service.ts';
+import { shell } from '../../model/text/shell.ts';
 import {
   areRivals,
   FOREIGN_ID,
@@ -24,12 +24,12 @@ import {
   type VolumeRef,
   type VolumeUse,
   volumesOf,
-} from '../../model/volume.js';
-import { fromTemplate } from '../../model/workflow.js';
-import type { Requirements } from '../state/entries.js';
-import { canEverFit } from '../state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../state/state.js';
-import { listFormerVersions, listPendingSchedules } from './deployments/deployments.js';
+} from '../../model/volume.ts';
+import { fromTemplate } from '../../model/workflow.ts';
+import type { Requirements } from '../state/entries.ts';
+import { canEverFit } from '../state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../state/state.ts';
+import { listFormerVersions, listPendingSchedules } from './deployments/deployments.ts';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
   volumesOf(task).some((use) => use.name === name);

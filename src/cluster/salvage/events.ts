@@ -3,8 +3,8 @@
  * consecutive numbers, so the packs that have survived are numbered again from 1.
  */
 
-import type { Event, EventPosition } from '../../model/event.js';
-import { EventReader, readEventPackHeader } from '../codec/event-reader.js';
+import type { Event, EventPosition } from '../../model/event.ts';
+import { EventReader, readEventPackHeader } from '../codec/event-reader.ts';
 import {
   ALL_EVENTS_PREFIX,
   EVENT_LOG_KEY,
@@ -13,8 +13,8 @@ import {
   eventPackKey,
   rangeOf,
   USER_EVENTS_PREFIX,
-} from '../codec/records.js';
-import type { Records } from './records.js';
+} from '../codec/records.ts';
+import type { Records } from './records.ts';
 
 /** Closes the gaps between the packs of events, and visits each event that is left, in order. */
 export function reconcileEvents(records: Records, visit: (event: Event) => void): void {

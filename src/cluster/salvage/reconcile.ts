@@ -5,17 +5,17 @@
  * rebuilding records from other records.
  */
 
-import { type DeploymentHistory, listPlannedSchedules } from '../../model/deployment.js';
-import type { Event } from '../../model/event.js';
-import { type NodeId, type Revision, session, type TaskId } from '../../model/ids.js';
-import type { Node } from '../../model/node.js';
-import type { Schedule } from '../../model/schedule.js';
-import type { Instance, Service } from '../../model/service.js';
-import type { OpenWait } from '../../model/steps/stored-history.js';
-import { FINISHED, type RetainedKey, type Task, type TaskState } from '../../model/task.js';
-import { isTaskEvent } from '../../model/tasks/kind.js';
-import { withStatus } from '../../model/tasks/spec.js';
-import { type ClusterVersion, OLDEST_DATA_VERSION } from '../../model/versions.js';
+import { type DeploymentHistory, listPlannedSchedules } from '../../model/deployment.ts';
+import type { Event } from '../../model/event.ts';
+import { type NodeId, type Revision, session, type TaskId } from '../../model/ids.ts';
+import type { Node } from '../../model/node.ts';
+import type { Schedule } from '../../model/schedule.ts';
+import type { Instance, Service } from '../../model/service.ts';
+import type { OpenWait } from '../../model/steps/stored-history.ts';
+import { FINISHED, type RetainedKey, type Task, type TaskState } from '../../model/task.ts';
+import { isTaskEvent } from '../../model/tasks/kind.ts';
+import { withStatus } from '../../model/tasks/spec.ts';
+import { type ClusterVersion, OLDEST_DATA_VERSION } from '../../model/versions.ts';
 import {
   dependencyId,
   getEnding,
@@ -24,19 +24,19 @@ import {
   type WorkflowRecord,
   workflowOf,
   workflowSize,
-} from '../../model/workflow.js';
-import { decodeMeta, encodeMeta, META_KEY, rangeOf } from '../codec/records.js';
-import { NODES } from '../state/entities.js';
-import { createNodeEntry } from '../state/entries.js';
-import { createState } from '../state/state.js';
-import type { AttemptLogRecord } from '../state/steps/attempt-logs.js';
-import { Histories } from '../state/steps/histories.js';
-import { isLater, scopedKey, toClaim } from '../state/tasks/unique-keys.js';
-import type { EarlyEnd } from '../state/workflows/graph-node.js';
-import { reconcileEvents } from './events.js';
-import type { Records } from './records.js';
-import { readHistory } from './steps.js';
-import { type Counters, SalvagedTasks, type TaskLoss } from './tasks.js';
+} from '../../model/workflow.ts';
+import { decodeMeta, encodeMeta, META_KEY, rangeOf } from '../codec/records.ts';
+import { NODES } from '../state/entities.ts';
+import { createNodeEntry } from '../state/entries.ts';
+import { createState } from '../state/state.ts';
+import type { AttemptLogRecord } from '../state/steps/attempt-logs.ts';
+import { Histories } from '../state/steps/histories.ts';
+import { isLater, scopedKey, toClaim } from '../state/tasks/unique-keys.ts';
+import type { EarlyEnd } from '../state/workflows/graph-node.ts';
+import { reconcileEvents } from './events.ts';
+import type { Records } from './records.ts';
+import { readHistory } from './steps.ts';
+import { type Counters, SalvagedTasks, type TaskLoss } from './tasks.ts';
 
 export interface Reconciliation {
   readonly losses: readonly TaskLoss[];

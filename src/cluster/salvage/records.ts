@@ -4,7 +4,7 @@ import {
   type KeyRange,
   type RecordChange,
   rangeOf,
-} from '../codec/records.js';
+} from '../codec/records.ts';
 
 /** A stored state whose values are read on demand, because it may not fit into memory. */
 export class Records {

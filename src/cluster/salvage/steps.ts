@@ -7,20 +7,20 @@
  * *wait* is an entry for which the handler must wait, such as a sleep. It is open until it ends.
  */
 
-import { isWait } from '../../model/steps/history.js';
+import { isWait } from '../../model/steps/history.ts';
 import type {
   EntryRecord,
   HistoryHeader,
   HistoryTable,
   HistoryTables,
   OpenWait,
-} from '../../model/steps/stored-history.js';
-import { countPositions } from '../../model/steps/stream.js';
-import { measureSegments } from '../../model/steps/stream-size.js';
-import type { Task } from '../../model/task.js';
-import { toOpenWait } from '../commands/steps/waits.js';
-import { countRows, entryKey, positionKey, rowKey, TABLES } from '../state/steps/records.js';
-import type { Records } from './records.js';
+} from '../../model/steps/stored-history.ts';
+import { countPositions } from '../../model/steps/stream.ts';
+import { measureSegments } from '../../model/steps/stream-size.ts';
+import type { Task } from '../../model/task.ts';
+import { toOpenWait } from '../commands/steps/waits.ts';
+import { countRows, entryKey, positionKey, rowKey, TABLES } from '../state/steps/records.ts';
+import type { Records } from './records.ts';
 
 export interface StoredHistory {
   readonly keys: readonly string[];

@@ -10,8 +10,8 @@
  */
 
 import { crc32 } from 'node:zlib';
-import type { Event } from '../../model/event.js';
-import { epoch, type TaskId } from '../../model/ids.js';
+import type { Event } from '../../model/event.ts';
+import { epoch, type TaskId } from '../../model/ids.ts';
 import {
   type FullTask,
   NEW_STATUS,
@@ -19,25 +19,25 @@ import {
   NO_RESULT,
   RECORD_LOST,
   type Task,
-} from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import { createSpec, createTask, withOptions, withStatus } from '../../model/tasks/spec.js';
-import { NO_TALLY } from '../../model/workflow.js';
-import * as codec from '../codec/records.js';
-import { encodeTask } from '../codec/task-record.js';
-import { createState } from '../state/state.js';
-import { addFinished, createFinishedTasks, takeFinished } from '../state/tasks/finished.js';
-import { FinishedPack } from '../state/tasks/finished-pack.js';
+} from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import { createSpec, createTask, withOptions, withStatus } from '../../model/tasks/spec.ts';
+import { NO_TALLY } from '../../model/workflow.ts';
+import * as codec from '../codec/records.ts';
+import { encodeTask } from '../codec/task-record.ts';
+import { createState } from '../state/state.ts';
+import { addFinished, createFinishedTasks, takeFinished } from '../state/tasks/finished.ts';
+import { FinishedPack } from '../state/tasks/finished-pack.ts';
 import {
   dropTexts,
   findSubmit,
   hasTexts,
   textsOf,
   withTexts,
-} from '../state/tasks/inputs-on-disk.js';
-import { payloadsOf } from '../state/tasks/payloads.js';
-import type { Records } from './records.js';
-import { readHistory } from './steps.js';
+} from '../state/tasks/inputs-on-disk.ts';
+import { payloadsOf } from '../state/tasks/payloads.ts';
+import type { Records } from './records.ts';
+import { readHistory } from './steps.ts';
 
 export interface TaskLoss {
   readonly id: TaskId;

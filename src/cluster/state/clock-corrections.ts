@@ -1,14 +1,14 @@
-import { getCorrectedMs } from '../../model/dates.js';
+import { getCorrectedMs } from '../../model/dates.ts';
 import {
   type FullTask,
   hasDates,
   type Task,
   TIME_OPTION_NAMES,
   type TimeOption,
-} from '../../model/task.js';
-import { createTask, withOptions } from '../../model/tasks/spec.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { ClusterState } from './state.js';
+} from '../../model/task.ts';
+import { createTask, withOptions } from '../../model/tasks/spec.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { ClusterState } from './state.ts';
 
 type Correction = { [Name in TimeOption]?: ClusterTime } & { readonly correctedMs: number };
 

@@ -7,8 +7,8 @@
  * in entities.ts says otherwise.
  */
 
-import type { DeploymentHistory } from '../../model/deployment.js';
-import { completeSchedule, NEW_SCHEDULE, type Schedule } from '../../model/schedule.js';
+import type { DeploymentHistory } from '../../model/deployment.ts';
+import { completeSchedule, NEW_SCHEDULE, type Schedule } from '../../model/schedule.ts';
 import {
   type FullSpec,
   type FullTask,
@@ -17,13 +17,13 @@ import {
   NEW_STATUS,
   NO_RESULT,
   STORED_OPTIONS,
-} from '../../model/task.js';
-import { optionsOf } from '../../model/tasks/spec.js';
-import { sameJson } from '../codec/json.js';
-import * as codec from '../codec/records.js';
-import { splitSchedules } from './deployments.js';
-import { FinishedPack } from './tasks/finished-pack.js';
-import { getSlot } from './tasks/pack-header.js';
+} from '../../model/task.ts';
+import { optionsOf } from '../../model/tasks/spec.ts';
+import { sameJson } from '../codec/json.ts';
+import * as codec from '../codec/records.ts';
+import { splitSchedules } from './deployments.ts';
+import { FinishedPack } from './tasks/finished-pack.ts';
+import { getSlot } from './tasks/pack-header.ts';
 
 /**
  * All keys but the packs of the two event logs (`h/` and `hp/`), which each manager trims by its

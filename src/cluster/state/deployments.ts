@@ -1,9 +1,9 @@
 /* The deployments of all applications in memory (model/deployment.ts). */
 
-import { type DeploymentHistory, getLatest } from '../../model/deployment.js';
-import type { ScheduleSpec } from '../../model/schedule.js';
-import { serviceBytes } from './services/services.js';
-import { scheduleBytes } from './sizes.js';
+import { type DeploymentHistory, getLatest } from '../../model/deployment.ts';
+import type { ScheduleSpec } from '../../model/schedule.ts';
+import { serviceBytes } from './services/services.ts';
+import { scheduleBytes } from './sizes.ts';
 
 /**
  * Separates a history from the schedules that it contains. A schedule spells out the default

@@ -7,11 +7,11 @@
  * 3. When that write is on disk, `markDurable` frees the copies that memory no longer needs.
  */
 
-import type { RecordChange } from '../codec/records.js';
-import { ENTITY_KINDS } from './entities.js';
-import type { ClusterState, NodeEntry } from './state.js';
-import { finishedDurable } from './tasks/finished.js';
-import { dropStoredTexts } from './usage.js';
+import type { RecordChange } from '../codec/records.ts';
+import { ENTITY_KINDS } from './entities.ts';
+import type { ClusterState, NodeEntry } from './state.ts';
+import { finishedDurable } from './tasks/finished.ts';
+import { dropStoredTexts } from './usage.ts';
 
 /** Marks a changed node as dirty, records an event, and notifies the scheduler. */
 export function markNode({ dirty, recorder, queues }: ClusterState, node: NodeEntry): void {

@@ -6,33 +6,33 @@
  * record.
  */
 
-import type { NodeOwner } from '../../model/access/credentials.js';
-import type { VolumeBackups } from '../../model/backups/volumes.js';
-import type { Channel } from '../../model/channel.js';
-import type { DeploymentHistory } from '../../model/deployment.js';
-import { NODE_SPEC, type Node } from '../../model/node.js';
+import type { NodeOwner } from '../../model/access/credentials.ts';
+import type { VolumeBackups } from '../../model/backups/volumes.ts';
+import type { Channel } from '../../model/channel.ts';
+import type { DeploymentHistory } from '../../model/deployment.ts';
+import { NODE_SPEC, type Node } from '../../model/node.ts';
 import {
   type GroupRecord,
   type Halt,
   QUEUE_SETTINGS,
   type QueueRecord,
-} from '../../model/queue.js';
-import type { RecordedCall } from '../../model/repeated-call.js';
-import { completeSchedule, type Schedule } from '../../model/schedule.js';
-import type { Secret } from '../../model/secret.js';
-import type { Instance, Service } from '../../model/service.js';
-import { DEFAULT_SETTINGS } from '../../model/settings.js';
-import type { OpenWait } from '../../model/steps/stored-history.js';
-import type { RetainedKey, Submission } from '../../model/task.js';
-import { createTask } from '../../model/tasks/spec.js';
-import { invariant } from '../../model/util/invariant.js';
-import { addTo } from '../../model/util/multimap.js';
-import type { Volume } from '../../model/volume.js';
-import type { WorkflowRecord } from '../../model/workflow.js';
-import { CodecError } from '../codec/bytes.js';
-import { nonDefaultFields, pickFields } from '../codec/fields.js';
-import type { KeyRange, RecordChange } from '../codec/records.js';
-import * as codec from '../codec/records.js';
+} from '../../model/queue.ts';
+import type { RecordedCall } from '../../model/repeated-call.ts';
+import { completeSchedule, type Schedule } from '../../model/schedule.ts';
+import type { Secret } from '../../model/secret.ts';
+import type { Instance, Service } from '../../model/service.ts';
+import { DEFAULT_SETTINGS } from '../../model/settings.ts';
+import type { OpenWait } from '../../model/steps/stored-history.ts';
+import type { RetainedKey, Submission } from '../../model/task.ts';
+import { createTask } from '../../model/tasks/spec.ts';
+import { invariant } from '../../model/util/invariant.ts';
+import { addTo } from '../../model/util/multimap.ts';
+import type { Volume } from '../../model/volume.ts';
+import type { WorkflowRecord } from '../../model/workflow.ts';
+import { CodecError } from '../codec/bytes.ts';
+import { nonDefaultFields, pickFields } from '../codec/fields.ts';
+import type { KeyRange, RecordChange } from '../codec/records.ts';
+import * as codec from '../codec/records.ts';
 import {
   omitDefaults,
   readFinishedSlots,
@@ -40,19 +40,19 @@ import {
   toLogicalDeployments,
   toLogicalSchedule,
   toLogicalTask,
-} from './comparable-records.js';
-import { createNodeEntry } from './entries.js';
-import { addLabels } from './nodes/label-index.js';
-import { addUsage } from './nodes/placement.js';
-import { getOrCreateGroup } from './queues/groups.js';
-import { indexHalt } from './queues/ordered-groups.js';
-import { addQueueUsage, getOrCreateQueue, linkLimiter } from './queues/table.js';
-import { setGroupPause } from './queues/waiting-tasks.js';
-import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';
-import type { ClusterState, TaskEntry } from './state.js';
-import type { AttemptLogRecord } from './steps/attempt-logs.js';
-import type { DroppedHistory } from './steps/histories.js';
-import { createEntry } from './tasks/change.js';
+} from './comparable-records.ts';
+import { createNodeEntry } from './entries.ts';
+import { addLabels } from './nodes/label-index.ts';
+import { addUsage } from './nodes/placement.ts';
+import { getOrCreateGroup } from './queues/groups.ts';
+import { indexHalt } from './queues/ordered-groups.ts';
+import { addQueueUsage, getOrCreateQueue, linkLimiter } from './queues/table.ts';
+import { setGroupPause } from './queues/waiting-tasks.ts';
+import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.ts';
+import type { ClusterState, TaskEntry } from './state.ts';
+import type { AttemptLogRecord } from './steps/attempt-logs.ts';
+import type { DroppedHistory } from './steps/histories.ts';
+import { createEntry } from './tasks/change.ts';
 import {
   type FinishedTasks,
   type RecordLookup,
@@ -60,11 +60,11 @@ import {
   reopenPack,
   restoreFinished,
   takeFinished,
-} from './tasks/finished.js';
-import { FinishedPack } from './tasks/finished-pack.js';
-import { enqueueUnlessBlocked, type KeyHistory, settleLinkedTasks } from './tasks/unique-keys.js';
-import { dropStoredTexts } from './usage.js';
-import type { EarlyEnd } from './workflows/graph-node.js';
+} from './tasks/finished.ts';
+import { FinishedPack } from './tasks/finished-pack.ts';
+import { enqueueUnlessBlocked, type KeyHistory, settleLinkedTasks } from './tasks/unique-keys.ts';
+import { dropStoredTexts } from './usage.ts';
+import type { EarlyEnd } from './workflows/graph-node.ts';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {

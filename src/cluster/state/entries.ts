@@ -9,8 +9,8 @@
  * `heapIndex` is the object's position in the heap that holds it, or -1 if it is in none.
  */
 
-import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
-import { NODE_SPEC, type Node, type NodeState } from '../../model/node.js';
+import type { NodeId, Revision, Session, TaskId } from '../../model/ids.ts';
+import { NODE_SPEC, type Node, type NodeState } from '../../model/node.ts';
 import type {
   GroupRecord,
   Halt,
@@ -18,16 +18,16 @@ import type {
   QueueRecord,
   QueueSettings,
   RateBucket,
-} from '../../model/queue.js';
-import type { Amounts } from '../../model/services/replica-places.js';
-import type { PlacementOptions, Resources, SharedOptions, Task } from '../../model/task.js';
-import type { TaskKind } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { RunKind } from '../../model/worker-features.js';
-import type { StartShares } from './queues/start-shares.js';
-import type { WaitTimes } from './queues/wait-times.js';
-import type { Heap } from './util/heap.js';
-import type { StickyMap } from './util/sticky-map.js';
+} from '../../model/queue.ts';
+import type { Amounts } from '../../model/services/replica-places.ts';
+import type { PlacementOptions, Resources, SharedOptions, Task } from '../../model/task.ts';
+import type { TaskKind } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { RunKind } from '../../model/worker-features.ts';
+import type { StartShares } from './queues/start-shares.ts';
+import type { WaitTimes } from './queues/wait-times.ts';
+import type { Heap } from './util/heap.ts';
+import type { StickyMap } from './util/sticky-map.ts';
 
 /** Where a task waits. */
 interface Position {

@@ -1,6 +1,6 @@
 /* The recent calls that must not take effect a second time (model/repeated-call.ts). */
 
-import type { RecordedCall } from '../../model/repeated-call.js';
+import type { RecordedCall } from '../../model/repeated-call.ts';
 
 /** A client gives up after 30 s by default, but its `requestTimeout` can be raised. */
 export const CALL_MEMORY_MS = 3_600_000;

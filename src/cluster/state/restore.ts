@@ -1,19 +1,19 @@
 /* Builds the state in memory from its stored records, as a manager does when it starts. */
 
-import { invariant } from '../../model/util/invariant.js';
-import { CodecError } from '../codec/bytes.js';
-import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.js';
-import { adoptFinished, ENTITY_KINDS, type Loader } from './entities.js';
-import { updateRetrying } from './queues/retrying.js';
-import { indexQueues } from './queues/table.js';
-import { linkServices } from './services/reserved-room.js';
-import { type ClusterState, createState } from './state.js';
+import { invariant } from '../../model/util/invariant.ts';
+import { CodecError } from '../codec/bytes.ts';
+import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.ts';
+import { adoptFinished, ENTITY_KINDS, type Loader } from './entities.ts';
+import { updateRetrying } from './queues/retrying.ts';
+import { indexQueues } from './queues/table.ts';
+import { linkServices } from './services/reserved-room.ts';
+import { type ClusterState, createState } from './state.ts';
 import {
   createFinishedTasks,
   type FinishedTasks,
   type RecordLookup,
   restoreFinished,
-} from './tasks/finished.js';
+} from './tasks/finished.ts';
 
 /** The records that a restart reads, in this order. */
 export const RESTORE_RANGES = ENTITY_KINDS.map(({ range }) => range);

@@ -2,8 +2,8 @@
  * The schedules in memory (model/schedule.ts), with heaps that show when the leader must next act.
  */
 
-import type { ScheduleId } from '../../model/ids.js';
-import { queueOf } from '../../model/queue.js';
+import type { ScheduleId } from '../../model/ids.ts';
+import { queueOf } from '../../model/queue.ts';
 import {
   getWaitingRun,
   isDeferred,
@@ -13,12 +13,12 @@ import {
   type Schedule,
   type ScheduleSpec,
   usesClusterTime,
-} from '../../model/schedule.js';
-import type { Task } from '../../model/task.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
-import { addTo, addToSum, deleteFrom } from '../../model/util/multimap.js';
-import { scheduleBytes } from './sizes.js';
-import { Heap, setHeapIndex } from './util/heap.js';
+} from '../../model/schedule.ts';
+import type { Task } from '../../model/task.ts';
+import type { ClusterTime, WallTime } from '../../model/time.ts';
+import { addTo, addToSum, deleteFrom } from '../../model/util/multimap.ts';
+import { scheduleBytes } from './sizes.ts';
+import { Heap, setHeapIndex } from './util/heap.ts';
 
 interface Entry {
   readonly schedule: Schedule;

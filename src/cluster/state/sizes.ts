@@ -8,11 +8,11 @@
  * is kept on disk. An *array* is a workflow that is *expanded* into tasks from one template.
  */
 
-import type { TaskId } from '../../model/ids.js';
-import type { Node, NodeSpec } from '../../model/node.js';
-import { type Halt, type QueueSettings, queueOf, type RateBucket } from '../../model/queue.js';
-import type { ScheduleSpec } from '../../model/schedule.js';
-import { historyBytes, type OpenWait } from '../../model/steps/stored-history.js';
+import type { TaskId } from '../../model/ids.ts';
+import type { Node, NodeSpec } from '../../model/node.ts';
+import { type Halt, type QueueSettings, queueOf, type RateBucket } from '../../model/queue.ts';
+import type { ScheduleSpec } from '../../model/schedule.ts';
+import { historyBytes, type OpenWait } from '../../model/steps/stored-history.ts';
 import {
   type AttemptLog,
   type AttemptResult,
@@ -30,11 +30,11 @@ import {
   type TaskLinks,
   type TaskSpec,
   type TaskStatus,
-} from '../../model/task.js';
-import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
-import { hasDefaults, packFields } from '../codec/fields.js';
-import { payloadBytes, recordBytes } from '../codec/payload.js';
-import type { SchedulingClass } from './entries.js';
+} from '../../model/task.ts';
+import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.ts';
+import { hasDefaults, packFields } from '../codec/fields.ts';
+import { payloadBytes, recordBytes } from '../codec/payload.ts';
+import type { SchedulingClass } from './entries.ts';
 
 /**
  * The size of a task without its texts. A task in a backlog takes only about 200 bytes. This is the

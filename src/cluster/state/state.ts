@@ -7,11 +7,11 @@
  * headers, and a *payload* is a large input or result that has a record of its own.
  */
 
-import type { CertificateAuthority, NodeOwner, Token } from '../../model/access/credentials.js';
-import type { BackupStore } from '../../model/backups/store.js';
-import type { Channel } from '../../model/channel.js';
-import type { Outcome } from '../../model/command.js';
-import type { ClockSegment } from '../../model/dates.js';
+import type { CertificateAuthority, NodeOwner, Token } from '../../model/access/credentials.ts';
+import type { BackupStore } from '../../model/backups/store.ts';
+import type { Channel } from '../../model/channel.ts';
+import type { Outcome } from '../../model/command.ts';
+import type { ClockSegment } from '../../model/dates.ts';
 import {
   type Epoch,
   epoch,
@@ -21,45 +21,45 @@ import {
   type Session,
   session,
   type TaskId,
-} from '../../model/ids.js';
-import type { SkipReason } from '../../model/schedule.js';
-import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
-import type { Submission, TaskState } from '../../model/task.js';
-import type { StopCause, TryOutcome } from '../../model/tasks/attempts.js';
-import type { TaskKind } from '../../model/tasks/kind.js';
-import type { Preemptor } from '../../model/tasks/preemption.js';
-import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
-import { type ClusterVersion, UNSET_VERSION } from '../../model/versions.js';
-import { Deployments } from './deployments.js';
-import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
-import type { Retention } from './events/log.js';
-import { EventRecorder } from './events/recorder.js';
-import { NodeHealth } from './nodes/failure-rates.js';
-import { OptionPool } from './queues/shared-options.js';
-import { createQueues } from './queues/waiting-tasks.js';
-import { Calls } from './repeated-calls.js';
-import { Schedules } from './schedules.js';
-import { Secrets } from './services/secrets.js';
-import { Services } from './services/services.js';
-import { AttemptLogs } from './steps/attempt-logs.js';
-import { Histories } from './steps/histories.js';
-import { Deadlines } from './tasks/deadlines.js';
+} from '../../model/ids.ts';
+import type { SkipReason } from '../../model/schedule.ts';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.ts';
+import type { Submission, TaskState } from '../../model/task.ts';
+import type { StopCause, TryOutcome } from '../../model/tasks/attempts.ts';
+import type { TaskKind } from '../../model/tasks/kind.ts';
+import type { Preemptor } from '../../model/tasks/preemption.ts';
+import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.ts';
+import type { ClusterTime, WallTime } from '../../model/time.ts';
+import { type ClusterVersion, UNSET_VERSION } from '../../model/versions.ts';
+import { Deployments } from './deployments.ts';
+import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.ts';
+import type { Retention } from './events/log.ts';
+import { EventRecorder } from './events/recorder.ts';
+import { NodeHealth } from './nodes/failure-rates.ts';
+import { OptionPool } from './queues/shared-options.ts';
+import { createQueues } from './queues/waiting-tasks.ts';
+import { Calls } from './repeated-calls.ts';
+import { Schedules } from './schedules.ts';
+import { Secrets } from './services/secrets.ts';
+import { Services } from './services/services.ts';
+import { AttemptLogs } from './steps/attempt-logs.ts';
+import { Histories } from './steps/histories.ts';
+import { Deadlines } from './tasks/deadlines.ts';
 import {
   createFinishedTasks,
   type FinishedTasks,
   type PackCache,
   type RecordLookup,
-} from './tasks/finished.js';
-import type { PackBudget } from './tasks/pack-budget.js';
-import { PayloadStore } from './tasks/payloads.js';
-import { TaskStore } from './tasks/unfinished.js';
-import { UniqueKeys } from './tasks/unique-keys.js';
-import { Volumes } from './volumes.js';
-import { TaskGraph } from './workflows/graph.js';
+} from './tasks/finished.ts';
+import type { PackBudget } from './tasks/pack-budget.ts';
+import { PayloadStore } from './tasks/payloads.ts';
+import { TaskStore } from './tasks/unfinished.ts';
+import { UniqueKeys } from './tasks/unique-keys.ts';
+import { Volumes } from './volumes.ts';
+import { TaskGraph } from './workflows/graph.ts';
 
-export type { NodeEntry, TaskEntry } from './entries.js';
-export type { RecordLookup } from './tasks/finished.js';
+export type { NodeEntry, TaskEntry } from './entries.ts';
+export type { RecordLookup } from './tasks/finished.ts';
 
 /** The replicated state. Finished tasks are on disk. Only apply and restore change its content. */
 export interface ClusterState {

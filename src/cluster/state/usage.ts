@@ -11,11 +11,11 @@
  * budget. All sizes are the estimates of sizes.ts, so that every manager makes the same decision.
  */
 
-import type { Outcome } from '../../model/command.js';
-import { queueOf } from '../../model/queue.js';
-import type { ScheduleSpec } from '../../model/schedule.js';
-import { getStateLimit } from '../../model/settings.js';
-import type { TaskSpec } from '../../model/task.js';
+import type { Outcome } from '../../model/command.ts';
+import { queueOf } from '../../model/queue.ts';
+import type { ScheduleSpec } from '../../model/schedule.ts';
+import { getStateLimit } from '../../model/settings.ts';
+import type { TaskSpec } from '../../model/task.ts';
 import {
   expandedBytes,
   expandedPayloadBytes,
@@ -24,8 +24,8 @@ import {
   OWN_OPTIONS_BYTES,
   specBytes,
   TASK_BYTES,
-} from './sizes.js';
-import type { ApplyContext, ClusterState } from './state.js';
+} from './sizes.ts';
+import type { ApplyContext, ClusterState } from './state.ts';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 

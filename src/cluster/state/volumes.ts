@@ -1,9 +1,9 @@
 /* The volumes in memory (model/volume.ts), with the state of their backups and restores. */
 
-import type { VolumeBackups } from '../../model/backups/volumes.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
-import type { NodeEntry } from './entries.js';
+import type { VolumeBackups } from '../../model/backups/volumes.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.ts';
+import type { NodeEntry } from './entries.ts';
 
 const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;
 

@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
-import { formatExactDuration } from '../../model/text/durations.js';
-import { count, duration, formatTime } from '../text.js';
+import { formatExactDuration } from '../../model/text/durations.ts';
+import { count, duration, formatTime } from '../text.ts';
 
 export interface BarSeries {
   readonly label: string;

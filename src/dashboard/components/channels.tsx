@@ -1,8 +1,8 @@
-import type { ChannelView } from '../../protocol/schemas/channels.js';
-import { useQuery } from '../hooks.js';
-import { formatDayTime } from '../text.js';
-import { Section, State } from './common.js';
-import { type Column, Table } from './table.js';
+import type { ChannelView } from '../../protocol/schemas/channels.ts';
+import { useQuery } from '../hooks.ts';
+import { formatDayTime } from '../text.ts';
+import { Section, State } from './common.tsx';
+import { type Column, Table } from './table.tsx';
 
 const POLL_MS = 10_000;
 const COLOURS = { active: 'good', muted: 'warn', failing: 'failed', off: 'warn' } as const;

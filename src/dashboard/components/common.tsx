@@ -1,6 +1,6 @@
 import type { ComponentChildren, ComponentProps } from 'preact';
-import { linkTo } from '../router.js';
-import { clusterNow, duration, formatDateTime } from '../text.js';
+import { linkTo } from '../router.ts';
+import { clusterNow, duration, formatDateTime } from '../text.ts';
 
 /** A state as a word with its colour (styles/states.css). `children` replace the word. */
 export const State = ({

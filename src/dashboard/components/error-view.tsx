@@ -1,6 +1,6 @@
-import type { SerializedError, StackFrame } from '../../model/task.js';
-import { formatFrame, listErrors, type RelatedError } from '../../model/tasks/error-text.js';
-import { pluralize } from '../../model/text/counts.js';
+import type { SerializedError, StackFrame } from '../../model/task.ts';
+import { formatFrame, listErrors, type RelatedError } from '../../model/tasks/error-text.ts';
+import { pluralize } from '../../model/text/counts.ts';
 
 const RELATIONS = { thrown: '', cause: 'Caused by', member: 'Including' } as const;
 

@@ -1,8 +1,8 @@
 /** The manager's explanation of why a task waits. */
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { omitState } from '../conditions.js';
-import { useQuery } from '../hooks.js';
-import { toLocalTimes } from '../text.js';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import { omitState } from '../conditions.ts';
+import { useQuery } from '../hooks.ts';
+import { toLocalTimes } from '../text.ts';
 
 const POLL_MS = 3000;
 

@@ -1,7 +1,7 @@
 import type { ComponentChildren, ComponentProps, RefObject } from 'preact';
 import { useId, useLayoutEffect, useRef } from 'preact/hooks';
-import { parseDurationMs } from '../../model/text/durations.js';
-import { invalid } from '../api.js';
+import { parseDurationMs } from '../../model/text/durations.ts';
+import { invalid } from '../api.ts';
 
 /** A modal dialog, which is open from its first render on. Escape asks before it discards input. */
 export function Dialog({

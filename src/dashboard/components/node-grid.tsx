@@ -1,10 +1,10 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/nodes/sort-order.js';
-import { pluralize } from '../../model/text/counts.js';
-import type { Overview } from '../../protocol/schemas/overview.js';
-import { linkTo, navigate } from '../router.js';
-import { count } from '../text.js';
-import { Meter, State } from './common.js';
+import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/nodes/sort-order.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import type { Overview } from '../../protocol/schemas/overview.ts';
+import { linkTo, navigate } from '../router.ts';
+import { count } from '../text.ts';
+import { Meter, State } from './common.tsx';
 
 interface Tile {
   readonly id: string;

@@ -1,4 +1,4 @@
-import { linkTo, type Query } from '../router.js';
+import { linkTo, type Query } from '../router.ts';
 
 /** Links to the first and the next page of a list whose cursor is in the address. */
 export function Pager({

@@ -1,9 +1,9 @@
 /** Shows an alert's entry in docs/operations/alerts.md, which the managers serve with the page. */
 import type { ComponentChild } from 'preact';
 import { useState } from 'preact/hooks';
-import type { AlertCode } from '../../model/alert-kinds.js';
-import { ApiError } from '../api.js';
-import { NO_POLLING, useLoader } from '../hooks.js';
+import type { AlertCode } from '../../model/alert-kinds.ts';
+import { ApiError } from '../api.ts';
+import { NO_POLLING, useLoader } from '../hooks.ts';
 
 export function Runbook({ code }: { readonly code: AlertCode }) {
   const [isOpen, setOpen] = useState(false);

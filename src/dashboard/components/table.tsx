@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact';
-import { NodeLink } from './common.js';
+import { NodeLink } from './common.tsx';
 
 export interface Column<Row> {
   /** Empty for a column of buttons. */

@@ -1,12 +1,12 @@
 import { useMemo } from 'preact/hooks';
-import { describePayload } from '../../model/tasks/payload.js';
-import { formatValue } from '../../model/text/differences.js';
-import { RawNumber, stringifyJson } from '../../model/util/json-numbers.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { formatWords } from '../../protocol/text/run.js';
-import { linkTo } from '../router.js';
-import { runOf } from '../views/tasks/facts.js';
-import { shortName } from './workflows/stages.js';
+import { describePayload } from '../../model/tasks/payload.ts';
+import { formatValue } from '../../model/text/differences.ts';
+import { RawNumber, stringifyJson } from '../../model/util/json-numbers.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { formatWords } from '../../protocol/text/run.ts';
+import { linkTo } from '../router.ts';
+import { runOf } from '../views/tasks/facts.ts';
+import { shortName } from './workflows/stages.ts';
 
 export type NamedTask = Pick<TaskView, 'id' | 'run' | 'submittedAt' | 'workflowId'>;
 

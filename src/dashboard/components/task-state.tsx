@@ -1,9 +1,9 @@
 import { createContext } from 'preact';
 import { useContext } from 'preact/hooks';
-import { getCondition } from '../../model/tasks/condition.js';
-import type { Overview } from '../../protocol/schemas/overview.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { State } from './common.js';
+import { getCondition } from '../../model/tasks/condition.ts';
+import type { Overview } from '../../protocol/schemas/overview.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { State } from './common.tsx';
 
 /** The nodes of the latest overview. */
 export const KnownNodes = createContext<Pick<Overview['nodes'], 'ids' | 'states'>>({

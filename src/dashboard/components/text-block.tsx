@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
-import { count } from '../text.js';
+import { count } from '../text.ts';
 
 const FOLDED = { lines: 16, chars: 1500 };
 const UNFOLDED = { lines: 2000, chars: 100_000 };

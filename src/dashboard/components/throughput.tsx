@@ -1,11 +1,11 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo } from 'preact/hooks';
-import type { Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
-import { useQuery } from '../hooks.js';
-import { linkTo, type Query } from '../router.js';
-import { count, duration, formatTime } from '../text.js';
-import { BarChart, type BarSeries, Legend } from './bar-chart.js';
-import { ErrorMessage, Section, Tabs } from './common.js';
+import type { Throughput, ThroughputRange } from '../../protocol/schemas/overview.ts';
+import { useQuery } from '../hooks.ts';
+import { linkTo, type Query } from '../router.ts';
+import { count, duration, formatTime } from '../text.ts';
+import { BarChart, type BarSeries, Legend } from './bar-chart.tsx';
+import { ErrorMessage, Section, Tabs } from './common.tsx';
 
 const RANGES: { readonly [Range in ThroughputRange]: string } = {
   '15m': '15 min',

@@ -9,8 +9,8 @@ import {
   getPosition,
   layOutAxis,
   type Period,
-} from '../../model/text/time-axis.js';
-import { preciseDuration } from '../text.js';
+} from '../../model/text/time-axis.ts';
+import { preciseDuration } from '../text.ts';
 
 const MAX_TICKS = 6;
 /** A narrower section of the axis has no room for its duration. */

@@ -1,12 +1,12 @@
 /** The CPU and memory of running tasks and of services, next to their limits. */
-import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/tasks/usage.js';
-import type { QueryOf } from '../../protocol/http.js';
-import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
-import { useQuery } from '../hooks.js';
-import { duration, formatCores, memory } from '../text.js';
-import { Meter, Section } from './common.js';
-import { FactList } from './fact-list.js';
-import type { Column } from './table.js';
+import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/tasks/usage.ts';
+import type { QueryOf } from '../../protocol/http.ts';
+import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.ts';
+import { useQuery } from '../hooks.ts';
+import { duration, formatCores, memory } from '../text.ts';
+import { Meter, Section } from './common.tsx';
+import { FactList } from './fact-list.tsx';
+import type { Column } from './table.tsx';
 
 const POLL_MS = 3000;
 

@@ -1,10 +1,10 @@
-import type { VolumeView } from '../../protocol/schemas/volumes.js';
-import { formatBackupStatus } from '../../protocol/text/volumes.js';
-import { useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
-import { clusterNow, count } from '../text.js';
-import { ErrorMessage, Section, State } from './common.js';
-import { byApplication, type Column, nodeColumn, Table } from './table.js';
+import type { VolumeView } from '../../protocol/schemas/volumes.ts';
+import { formatBackupStatus } from '../../protocol/text/volumes.ts';
+import { useQuery } from '../hooks.ts';
+import { linkTo } from '../router.ts';
+import { clusterNow, count } from '../text.ts';
+import { ErrorMessage, Section, State } from './common.tsx';
+import { byApplication, type Column, nodeColumn, Table } from './table.tsx';
 
 const POLL_MS = 5000;
 /**

@@ -1,9 +1,9 @@
 import { useState } from 'preact/hooks';
-import { bearer, parseToken } from '../../protocol/token.js';
-import { ApiError, logIn } from '../api.js';
-import { ErrorMessage } from '../components/common.js';
-import { Form } from '../components/form.js';
-import { useAction } from '../hooks.js';
+import { bearer, parseToken } from '../../protocol/token.ts';
+import { ApiError, logIn } from '../api.ts';
+import { ErrorMessage } from '../components/common.tsx';
+import { Form } from '../components/form.tsx';
+import { useAction } from '../hooks.ts';
 
 async function logInWith(token: string): Promise<void> {
   if (parseToken(token) === null)

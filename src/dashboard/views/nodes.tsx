@@ -1,15 +1,15 @@
 import { useEffect, useState } from 'preact/hooks';
-import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/nodes/sort-order.js';
-import { pluralize } from '../../model/text/counts.js';
-import type { NodeView } from '../../protocol/schemas/nodes.js';
-import { ErrorMessage, Meter } from '../components/common.js';
-import { Form } from '../components/form.js';
-import { Pager } from '../components/pager.js';
-import { useQuery } from '../hooks.js';
-import { linkTo, navigate } from '../router.js';
-import { count, memory } from '../text.js';
-import type { ViewProps } from '../view-props.js';
-import { Labels, listMeasured, listReserved, NodeState } from './nodes/facts.js';
+import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/nodes/sort-order.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import type { NodeView } from '../../protocol/schemas/nodes.ts';
+import { ErrorMessage, Meter } from '../components/common.tsx';
+import { Form } from '../components/form.tsx';
+import { Pager } from '../components/pager.tsx';
+import { useQuery } from '../hooks.ts';
+import { linkTo, navigate } from '../router.ts';
+import { count, memory } from '../text.ts';
+import type { ViewProps } from '../view-props.ts';
+import { Labels, listMeasured, listReserved, NodeState } from './nodes/facts.tsx';
 
 const POLL_MS = 2000;
 const PAGE_SIZE = 50;

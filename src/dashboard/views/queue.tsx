@@ -1,13 +1,13 @@
 import { useState } from 'preact/hooks';
-import { hasWait } from '../../model/queue.js';
-import type { QueueView } from '../../protocol/schemas/queues.js';
-import { ErrorMessage } from '../components/common.js';
-import { type Figure, FigureList } from '../components/figure.js';
-import { QueueActions } from '../components/queues/actions.js';
-import { Cause, Failing, Settings, Sharers, TaskCounts } from '../components/queues/details.js';
-import { Groups } from '../components/queues/groups.js';
-import { History } from '../components/queues/history.js';
-import { LimitsDialog } from '../components/queues/limits-dialog.js';
+import { hasWait } from '../../model/queue.ts';
+import type { QueueView } from '../../protocol/schemas/queues.ts';
+import { ErrorMessage } from '../components/common.tsx';
+import { type Figure, FigureList } from '../components/figure.tsx';
+import { QueueActions } from '../components/queues/actions.tsx';
+import { Cause, Failing, Settings, Sharers, TaskCounts } from '../components/queues/details.tsx';
+import { Groups } from '../components/queues/groups.tsx';
+import { History } from '../components/queues/history.tsx';
+import { LimitsDialog } from '../components/queues/limits-dialog.tsx';
 import {
   countRunning,
   formatFailureRate,
@@ -15,13 +15,13 @@ import {
   formatWindow,
   NONE,
   QueueStatus,
-} from '../components/queues/status.js';
-import { Times } from '../components/queues/times.js';
-import { useQuery } from '../hooks.js';
-import { can } from '../rights.js';
-import { linkTo } from '../router.js';
-import { count, duration } from '../text.js';
-import type { DetailProps } from '../view-props.js';
+} from '../components/queues/status.tsx';
+import { Times } from '../components/queues/times.tsx';
+import { useQuery } from '../hooks.ts';
+import { can } from '../rights.ts';
+import { linkTo } from '../router.ts';
+import { count, duration } from '../text.ts';
+import type { DetailProps } from '../view-props.ts';
 
 const POLL_MS = 2000;
 

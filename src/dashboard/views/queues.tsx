@@ -1,15 +1,15 @@
 import { useState } from 'preact/hooks';
-import { ActionButton } from '../components/action-button.js';
-import { ErrorMessage, Section, type Tab, Tabs } from '../components/common.js';
-import { Form } from '../components/form.js';
-import { Pager } from '../components/pager.js';
-import { QueueTable } from '../components/queues/table.js';
-import { useAction, useQuery } from '../hooks.js';
-import { can } from '../rights.js';
-import { linkTo, navigate } from '../router.js';
-import { count } from '../text.js';
-import type { ViewProps } from '../view-props.js';
-import { write } from '../write.js';
+import { ActionButton } from '../components/action-button.tsx';
+import { ErrorMessage, Section, type Tab, Tabs } from '../components/common.tsx';
+import { Form } from '../components/form.tsx';
+import { Pager } from '../components/pager.tsx';
+import { QueueTable } from '../components/queues/table.tsx';
+import { useAction, useQuery } from '../hooks.ts';
+import { can } from '../rights.ts';
+import { linkTo, navigate } from '../router.ts';
+import { count } from '../text.ts';
+import type { ViewProps } from '../view-props.ts';
+import { write } from '../write.ts';
 
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;

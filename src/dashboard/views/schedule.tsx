@@ -1,19 +1,19 @@
-import { getCondition } from '../../model/tasks/condition.js';
-import { summarizeError } from '../../model/tasks/error-text.js';
-import { pluralize } from '../../model/text/counts.js';
-import { formatRun } from '../../protocol/text/run.js';
-import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.js';
-import { ErrorView } from '../components/error-view.js';
-import { TaskExplanation } from '../components/explanation.js';
-import { FactList } from '../components/fact-list.js';
-import { type Column, Table } from '../components/table.js';
-import { TaskName } from '../components/task-name.js';
-import { useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
-import { count, formatDateTime, formatDayTime, LOCAL_ZONE } from '../text.js';
-import type { DetailProps } from '../view-props.js';
-import { ScheduleActions } from './schedules/actions.js';
-import { formatTrigger, Outcomes, type Props, ScheduleState } from './schedules/facts.js';
+import { getCondition } from '../../model/tasks/condition.ts';
+import { summarizeError } from '../../model/tasks/error-text.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { formatRun } from '../../protocol/text/run.ts';
+import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.tsx';
+import { ErrorView } from '../components/error-view.tsx';
+import { TaskExplanation } from '../components/explanation.tsx';
+import { FactList } from '../components/fact-list.tsx';
+import { type Column, Table } from '../components/table.tsx';
+import { TaskName } from '../components/task-name.tsx';
+import { useQuery } from '../hooks.ts';
+import { linkTo } from '../router.ts';
+import { count, formatDateTime, formatDayTime, LOCAL_ZONE } from '../text.ts';
+import type { DetailProps } from '../view-props.ts';
+import { ScheduleActions } from './schedules/actions.tsx';
+import { formatTrigger, Outcomes, type Props, ScheduleState } from './schedules/facts.tsx';
 import {
   labelOf,
   MAX_RUNS,
@@ -21,7 +21,7 @@ import {
   type Run,
   runsWorkflows,
   useRuns,
-} from './schedules/runs.js';
+} from './schedules/runs.ts';
 
 const POLL_MS = 2000;
 const OVERLAPS = {

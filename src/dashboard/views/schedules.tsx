@@ -1,14 +1,14 @@
-import { summarizeError } from '../../model/tasks/error-text.js';
-import type { ScheduleView } from '../../protocol/schemas/schedules.js';
-import { ErrorMessage, PageLink, type Tab, Tabs } from '../components/common.js';
-import { Pager } from '../components/pager.js';
-import { byApplication, type Column, Table } from '../components/table.js';
-import { useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
-import type { ViewProps } from '../view-props.js';
-import { ScheduleActions } from './schedules/actions.js';
-import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
-import { runsWorkflows, useRuns } from './schedules/runs.js';
+import { summarizeError } from '../../model/tasks/error-text.ts';
+import type { ScheduleView } from '../../protocol/schemas/schedules.ts';
+import { ErrorMessage, PageLink, type Tab, Tabs } from '../components/common.tsx';
+import { Pager } from '../components/pager.tsx';
+import { byApplication, type Column, Table } from '../components/table.tsx';
+import { useQuery } from '../hooks.ts';
+import { linkTo } from '../router.ts';
+import type { ViewProps } from '../view-props.ts';
+import { ScheduleActions } from './schedules/actions.tsx';
+import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.tsx';
+import { runsWorkflows, useRuns } from './schedules/runs.ts';
 
 const POLL_MS = 2000;
 const PAGE_SIZE = 50;

@@ -1,12 +1,12 @@
-import { getCondition } from '../../model/tasks/condition.js';
-import type { Explanation, TaskView } from '../../protocol/schemas/tasks.js';
-import { ErrorMessage, PageLink, Section, TaskLink } from '../components/common.js';
-import { type Column, Table } from '../components/table.js';
-import { omitState } from '../conditions.js';
-import { useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
-import { toLocalTimes } from '../text.js';
-import { describeWait } from './tasks/facts.js';
+import { getCondition } from '../../model/tasks/condition.ts';
+import type { Explanation, TaskView } from '../../protocol/schemas/tasks.ts';
+import { ErrorMessage, PageLink, Section, TaskLink } from '../components/common.tsx';
+import { type Column, Table } from '../components/table.tsx';
+import { omitState } from '../conditions.ts';
+import { useQuery } from '../hooks.ts';
+import { linkTo } from '../router.ts';
+import { toLocalTimes } from '../text.ts';
+import { describeWait } from './tasks/facts.ts';
 
 const POLL_MS = 5000;
 const MAX_NODES = 20;

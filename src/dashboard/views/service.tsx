@@ -1,27 +1,27 @@
 /** The page of one service, with its rollout, instances and versions. */
 
 import { useState } from 'preact/hooks';
-import { listRouters } from '../../model/services/route.js';
-import { formatRelease } from '../../model/text/differences.js';
-import type { ServiceView } from '../../protocol/schemas/services.js';
-import { ConfirmButton } from '../components/action-button.js';
-import { Ago, ErrorMessage, Section, State } from '../components/common.js';
-import { FactList } from '../components/fact-list.js';
-import { Form } from '../components/form.js';
-import { Changes } from '../components/services/changes.js';
-import { Deployments } from '../components/services/deployments.js';
-import { History } from '../components/services/history.js';
-import { Instances } from '../components/services/instances.js';
-import { Probation } from '../components/services/probation.js';
-import { Rollout } from '../components/services/rollout.js';
-import { MemoryTrends, useUsage } from '../components/usage.js';
-import { Volumes } from '../components/volumes.js';
-import { useAction, useQuery } from '../hooks.js';
-import { can } from '../rights.js';
-import { linkTo } from '../router.js';
-import { count, formatDateTime } from '../text.js';
-import type { DetailProps } from '../view-props.js';
-import { createRequestId, write } from '../write.js';
+import { listRouters } from '../../model/services/route.ts';
+import { formatRelease } from '../../model/text/differences.ts';
+import type { ServiceView } from '../../protocol/schemas/services.ts';
+import { ConfirmButton } from '../components/action-button.tsx';
+import { Ago, ErrorMessage, Section, State } from '../components/common.tsx';
+import { FactList } from '../components/fact-list.tsx';
+import { Form } from '../components/form.tsx';
+import { Changes } from '../components/services/changes.tsx';
+import { Deployments } from '../components/services/deployments.tsx';
+import { History } from '../components/services/history.tsx';
+import { Instances } from '../components/services/instances.tsx';
+import { Probation } from '../components/services/probation.tsx';
+import { Rollout } from '../components/services/rollout.tsx';
+import { MemoryTrends, useUsage } from '../components/usage.tsx';
+import { Volumes } from '../components/volumes.tsx';
+import { useAction, useQuery } from '../hooks.ts';
+import { can } from '../rights.ts';
+import { linkTo } from '../router.ts';
+import { count, formatDateTime } from '../text.ts';
+import type { DetailProps } from '../view-props.ts';
+import { createRequestId, write } from '../write.ts';
 
 const POLL_MS = 2000;
 const MAX_INSTANCES = 50;

@@ -1,19 +1,19 @@
 import { useMemo, useState } from 'preact/hooks';
-import { inScope, toScope } from '../../model/access/scope.js';
-import { pluralize } from '../../model/text/counts.js';
-import { ErrorMessage } from '../components/common.js';
-import { Pager } from '../components/pager.js';
-import { type Caller, can } from '../rights.js';
-import { linkTo } from '../router.js';
-import { count, formatDateTime } from '../text.js';
-import type { ViewProps } from '../view-props.js';
-import { type Filter, findFilterError, readFilter } from './tasks/filter.js';
-import { FilterForm, StateTabs } from './tasks/filter-form.js';
-import { type TaskList, useTaskList } from './tasks/search.js';
-import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.js';
-import { SubmitButton } from './tasks/submit-dialog.js';
-import { TaskTable } from './tasks/table.js';
-import { useTaskCounts } from './tasks/total.js';
+import { inScope, toScope } from '../../model/access/scope.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { ErrorMessage } from '../components/common.tsx';
+import { Pager } from '../components/pager.tsx';
+import { type Caller, can } from '../rights.ts';
+import { linkTo } from '../router.ts';
+import { count, formatDateTime } from '../text.ts';
+import type { ViewProps } from '../view-props.ts';
+import { type Filter, findFilterError, readFilter } from './tasks/filter.ts';
+import { FilterForm, StateTabs } from './tasks/filter-form.tsx';
+import { type TaskList, useTaskList } from './tasks/search.ts';
+import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.tsx';
+import { SubmitButton } from './tasks/submit-dialog.tsx';
+import { TaskTable } from './tasks/table.tsx';
+import { useTaskCounts } from './tasks/total.ts';
 
 export function Tasks({ query, role, scope, overview }: ViewProps) {
   const address = linkTo(['tasks'], query);

@@ -5,31 +5,31 @@
  */
 
 import { useEffect, useRef } from 'preact/hooks';
-import { pluralize } from '../../model/text/counts.js';
-import { getGraphMaxAge } from '../../model/workflow.js';
-import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
-import { ActionButton, ConfirmButton } from '../components/action-button.js';
-import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.js';
-import { FactList } from '../components/fact-list.js';
-import { Cause, Holdup } from '../components/workflows/causes.js';
-import { WorkflowGraphView } from '../components/workflows/graph.js';
-import { Progress } from '../components/workflows/progress.js';
-import { RollbackChoice } from '../components/workflows/rollback-choice.js';
+import { pluralize } from '../../model/text/counts.ts';
+import { getGraphMaxAge } from '../../model/workflow.ts';
+import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.ts';
+import { ActionButton, ConfirmButton } from '../components/action-button.tsx';
+import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.tsx';
+import { FactList } from '../components/fact-list.tsx';
+import { Cause, Holdup } from '../components/workflows/causes.tsx';
+import { WorkflowGraphView } from '../components/workflows/graph.tsx';
+import { Progress } from '../components/workflows/progress.tsx';
+import { RollbackChoice } from '../components/workflows/rollback-choice.tsx';
 import {
   countNotRun,
   countNotRunInStage,
   formatCounts,
   formatRunTime,
   stageName,
-} from '../components/workflows/stages.js';
-import { Members } from '../components/workflows/tasks.js';
-import { Timeline } from '../components/workflows/timeline.js';
-import { NO_POLLING, useAction, useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
-import { count, formatDateTime } from '../text.js';
-import type { DetailProps } from '../view-props.js';
-import { write } from '../write.js';
-import { cancelTask } from './tasks/actions.js';
+} from '../components/workflows/stages.ts';
+import { Members } from '../components/workflows/tasks.tsx';
+import { Timeline } from '../components/workflows/timeline.tsx';
+import { NO_POLLING, useAction, useQuery } from '../hooks.ts';
+import { linkTo } from '../router.ts';
+import { count, formatDateTime } from '../text.ts';
+import type { DetailProps } from '../view-props.ts';
+import { write } from '../write.ts';
+import { cancelTask } from './tasks/actions.ts';
 
 const POLL_MS = 2000;
 const MAX_SHOWN_DEPENDENCIES = 10;

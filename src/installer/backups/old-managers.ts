@@ -3,13 +3,13 @@
  * usually private, so each machine of the file tries them as well as the user's computer.
  */
 import type { AddressInfo } from 'node:net';
-import { probeCluster } from '../../client/access/fetch-ca.js';
-import type { ResponseOf } from '../../protocol/http.js';
-import { openRelay } from '../api.js';
-import type { Host } from '../machines/host.js';
-import { findOpen } from '../machines/ports.js';
-import type { RestoreRecord } from '../plan/facts.js';
-import type { OldManager } from './plan.js';
+import { probeCluster } from '../../client/access/fetch-ca.ts';
+import type { ResponseOf } from '../../protocol/http.ts';
+import { openRelay } from '../api.ts';
+import type { Host } from '../machines/host.ts';
+import { findOpen } from '../machines/ports.ts';
+import type { RestoreRecord } from '../plan/facts.ts';
+import type { OldManager } from './plan.ts';
 
 const ANSWER_MS = 5000;
 /** The addresses come from a backup and go into a script, so they must contain nothing else. */

@@ -1,12 +1,12 @@
 /** The last lines of a restore: what the user has now, what to check, and what to type next. */
 
-import { pluralize } from '../../model/text/counts.js';
-import type { ResponseOf } from '../../protocol/http.js';
-import { formatTime } from '../../terminal/output.js';
-import { LOST_CHANGES_CHECK, listTaskChecks } from '../../terminal/restore-checks.js';
-import type { ClusterApi } from '../api.js';
-import { API_PORT } from '../layout.js';
-import type { LedCluster, RestoreRecord } from '../plan/facts.js';
+import { pluralize } from '../../model/text/counts.ts';
+import type { ResponseOf } from '../../protocol/http.ts';
+import { formatTime } from '../../terminal/output.ts';
+import { LOST_CHANGES_CHECK, listTaskChecks } from '../../terminal/restore-checks.ts';
+import type { ClusterApi } from '../api.ts';
+import { API_PORT } from '../layout.ts';
+import type { LedCluster, RestoreRecord } from '../plan/facts.ts';
 
 export interface Outcome {
   readonly cluster: Pick<LedCluster, 'nodes'>;

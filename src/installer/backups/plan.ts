@@ -16,11 +16,11 @@
  * Invariant: a backup is restored only if no manager of the old cluster has been found with its
  * data, neither on the machines of the file nor at the addresses in the backups.
  */
-import { majority } from '../../../raft/quorum.js';
-import { clusterDigest } from '../../client/access/fetch-ca.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { runsManager } from '../layout.js';
-import type { Reached, RestoreRecord } from '../plan/facts.js';
+import { majority } from '../../../raft/quorum.ts';
+import { clusterDigest } from '../../client/access/fetch-ca.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { runsManager } from '../layout.ts';
+import type { Reached, RestoreRecord } from '../plan/facts.ts';
 import {
   checkReach,
   describeManagerCount,
@@ -33,7 +33,7 @@ import {
   refuse,
   type Situation,
   type Step,
-} from '../plan/plan.js';
+} from '../plan/plan.ts';
 
 /** What the user has asked for. */
 export interface RestoreRequest {

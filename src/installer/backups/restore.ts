@@ -1,32 +1,32 @@
 /** Gathers what the plan of a restore needs (plan.ts), and puts the backup on the first manager. */
 
 import { existsSync } from 'node:fs';
-import { readStoreCredentials } from '../../backups/credentials.js';
-import { toPublicKey, toRecipient } from '../../backups/keys.js';
-import type { ObjectStore } from '../../backups/object-store.js';
-import { findBackupWithOtherKey } from '../../backups/replaced-key.js';
-import { openStore } from '../../backups/store.js';
-import { clusterDigest } from '../../client/access/fetch-ca.js';
-import type { BackupHeader } from '../../manager/backups/header.js';
-import { findFileWithOtherKey } from '../../manager/backups/newer-files.js';
-import { parseAddressBook } from '../../manager/membership/address-book.js';
-import { DEFAULT_BACKUP_EVERY_MS, DEFAULT_REGION } from '../../model/backups/store.js';
-import type { AtMostOnceCounts } from '../../model/tasks/attempts.js';
-import { systemClock } from '../../shared/clock.js';
-import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
-import { chooseNextKey, type NextKey } from '../../terminal/next-key.js';
-import { print } from '../../terminal/output.js';
-import { getShellRegion } from '../backup-store.js';
-import type { BackupsSection, ClusterFile } from '../cluster-file.js';
-import { refuseIfAny } from '../errors.js';
-import { runsManager } from '../layout.js';
-import { report } from '../machines/health.js';
-import type { Host } from '../machines/host.js';
-import type { Reached, RestoreRecord } from '../plan/facts.js';
-import { makePlan } from '../plan/make-plan.js';
-import type { Plan, Situation } from '../plan/plan.js';
-import { addRecoveryKey, getKeyFolder, readGivenOrSavedKeys } from '../recovery-keys.js';
-import { findOldManagers } from './old-managers.js';
+import { readStoreCredentials } from '../../backups/credentials.ts';
+import { toPublicKey, toRecipient } from '../../backups/keys.ts';
+import type { ObjectStore } from '../../backups/object-store.ts';
+import { findBackupWithOtherKey } from '../../backups/replaced-key.ts';
+import { openStore } from '../../backups/store.ts';
+import { clusterDigest } from '../../client/access/fetch-ca.ts';
+import type { BackupHeader } from '../../manager/backups/header.ts';
+import { findFileWithOtherKey } from '../../manager/backups/newer-files.ts';
+import { parseAddressBook } from '../../manager/membership/address-book.ts';
+import { DEFAULT_BACKUP_EVERY_MS, DEFAULT_REGION } from '../../model/backups/store.ts';
+import type { AtMostOnceCounts } from '../../model/tasks/attempts.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
+import { chooseNextKey, type NextKey } from '../../terminal/next-key.ts';
+import { print } from '../../terminal/output.ts';
+import { getShellRegion } from '../backup-store.ts';
+import type { BackupsSection, ClusterFile } from '../cluster-file.ts';
+import { refuseIfAny } from '../errors.ts';
+import { runsManager } from '../layout.ts';
+import { report } from '../machines/health.ts';
+import type { Host } from '../machines/host.ts';
+import type { Reached, RestoreRecord } from '../plan/facts.ts';
+import { makePlan } from '../plan/make-plan.ts';
+import type { Plan, Situation } from '../plan/plan.ts';
+import { addRecoveryKey, getKeyFolder, readGivenOrSavedKeys } from '../recovery-keys.ts';
+import { findOldManagers } from './old-managers.ts';
 import {
   checkContinuation,
   checkOldManagers,
@@ -35,8 +35,8 @@ import {
   listSignsOfLife,
   planRestore,
   type RestoreRequest,
-} from './plan.js';
-import { fetchFromStore, findNewest, openFromFile, type RestoreSource } from './source.js';
+} from './plan.ts';
+import { fetchFromStore, findNewest, openFromFile, type RestoreSource } from './source.ts';
 
 export interface RestoreOptions extends RestoreRequest {
   /** Whether a drill gets the values of secrets. A real restore always gets them. */

@@ -9,18 +9,18 @@ import {
   describeBackup,
   describeLaterBackup,
   listBackups,
-} from '../../backups/catalog.js';
-import { decryptBackup, readBackup, readEncrypted } from '../../backups/download.js';
-import { findKey } from '../../backups/keys.js';
-import type { ObjectStore } from '../../backups/object-store.js';
-import { openBackup, readBackupHeader } from '../../manager/backups/file.js';
-import { BackupError, type BackupHeader } from '../../manager/backups/header.js';
-import { openPlainFile } from '../../manager/backups/plain-file.js';
-import { decrypt } from '../../manager/keys/recovery-key.js';
-import type { BackupRef } from '../../model/backups/store.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { formatTime, print, printStderr } from '../../terminal/output.js';
-import type { RestoreRequest } from './plan.js';
+} from '../../backups/catalog.ts';
+import { decryptBackup, readBackup, readEncrypted } from '../../backups/download.ts';
+import { findKey } from '../../backups/keys.ts';
+import type { ObjectStore } from '../../backups/object-store.ts';
+import { openBackup, readBackupHeader } from '../../manager/backups/file.ts';
+import { BackupError, type BackupHeader } from '../../manager/backups/header.ts';
+import { openPlainFile } from '../../manager/backups/plain-file.ts';
+import { decrypt } from '../../manager/keys/recovery-key.ts';
+import type { BackupRef } from '../../model/backups/store.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { formatTime, print, printStderr } from '../../terminal/output.ts';
+import type { RestoreRequest } from './plan.ts';
 
 /** A backup that is complete, and that one of the user's keys opens. */
 export interface RestoreSource {

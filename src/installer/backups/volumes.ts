@@ -13,21 +13,21 @@ import {
   describeTaskError,
   listRestoreWarnings,
   toRestoreRequest,
-} from '../../client/resources/volumes.js';
-import { FINISHED } from '../../model/task.js';
-import { shell } from '../../model/text/shell.js';
-import type { RestorePlan } from '../../protocol/backups/volume-schemas.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { VolumeView } from '../../protocol/schemas/volumes.js';
-import { describeSizes } from '../../protocol/text/volumes.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { formatTime, print } from '../../terminal/output.js';
-import { sanitize } from '../../terminal/text.js';
-import type { ClusterApi } from '../api.js';
-import { ignore } from '../api.js';
-import type { Machine } from '../cluster-file.js';
-import { runsWorker } from '../layout.js';
-import type { RestoreRecord } from '../plan/facts.js';
+} from '../../client/resources/volumes.ts';
+import { FINISHED } from '../../model/task.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { RestorePlan } from '../../protocol/backups/volume-schemas.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { VolumeView } from '../../protocol/schemas/volumes.ts';
+import { describeSizes } from '../../protocol/text/volumes.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { formatTime, print } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
+import type { ClusterApi } from '../api.ts';
+import { ignore } from '../api.ts';
+import type { Machine } from '../cluster-file.ts';
+import { runsWorker } from '../layout.ts';
+import type { RestoreRecord } from '../plan/facts.ts';
 
 const POLL_MS = 500;
 /** Several times the default lease, after which the leader gives a silent node up. */

@@ -6,8 +6,8 @@
  * volumes, and the data on the real disk would be useless once the disk is back.
  */
 
-import { getDataDir } from '../layout.js';
-import type { Reached, Unreached } from '../plan/facts.js';
+import { getDataDir } from '../layout.ts';
+import type { Reached, Unreached } from '../plan/facts.ts';
 
 export interface DiskOptions {
   /** The machines whose data disks have died, according to the user (--replace-disk). */

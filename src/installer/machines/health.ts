@@ -1,9 +1,9 @@
 /** Waits for a machine after its unit was started. */
-import { formatDuration } from '../../model/text/durations.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { print } from '../../terminal/output.js';
-import type { UnitFacts } from '../plan/facts.js';
-import type { Host } from './host.js';
+import { formatDuration } from '../../model/text/durations.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { print } from '../../terminal/output.ts';
+import type { UnitFacts } from '../plan/facts.ts';
+import type { Host } from './host.ts';
 
 export const POLL_MS = 400;
 /** systemd reports a process as started long before it could fail, so health must last a while. */

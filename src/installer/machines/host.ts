@@ -17,13 +17,13 @@
 
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
-import { JOINING, KEYS } from '../../../storage/directory.js';
-import type { AtMostOnceCounts } from '../../model/tasks/attempts.js';
-import { shellQuote as quote } from '../../model/text/shell.js';
-import { formatToken, parseToken } from '../../protocol/token.js';
-import { systemClock } from '../../shared/clock.js';
-import type { Machine } from '../cluster-file.js';
-import { ConnectionLost, InstallError } from '../errors.js';
+import { JOINING, KEYS } from '../../../storage/directory.ts';
+import type { AtMostOnceCounts } from '../../model/tasks/attempts.ts';
+import { shellQuote as quote } from '../../model/text/shell.ts';
+import { formatToken, parseToken } from '../../protocol/token.ts';
+import { systemClock } from '../../shared/clock.ts';
+import type { Machine } from '../cluster-file.ts';
+import { ConnectionLost, InstallError } from '../errors.ts';
 import {
   API_PORT,
   BUSY,
@@ -48,7 +48,7 @@ import {
   RUNTIMES,
   runsManager,
   SYSTEM_RECORD,
-} from '../layout.js';
+} from '../layout.ts';
 import type {
   Installation,
   MachineFacts,
@@ -57,8 +57,8 @@ import type {
   RestoreRecord,
   Rollback,
   UnitFacts,
-} from '../plan/facts.js';
-import { findBackupFolder, formatDropIn, NEEDRESTART_RULE } from '../settings.js';
+} from '../plan/facts.ts';
+import { findBackupFolder, formatDropIn, NEEDRESTART_RULE } from '../settings.ts';
 import {
   formatFactsScript,
   formatHasData,
@@ -66,9 +66,9 @@ import {
   formatUnitScript,
   parseFacts,
   parseUnit,
-} from './inspect.js';
-import { formatPrepareScript, REBOOT_STATE_SCRIPT, type RebootState } from './prepare-script.js';
-import { runScript, type Shell, SSH_FAILED, summarize } from './shell.js';
+} from './inspect.ts';
+import { formatPrepareScript, REBOOT_STATE_SCRIPT, type RebootState } from './prepare-script.ts';
+import { runScript, type Shell, SSH_FAILED, summarize } from './shell.ts';
 
 /**
  * `config check`, and the agent that creates or restores a cluster, read a token but do not use it.

@@ -8,7 +8,7 @@ import {
   JOINING,
   KEYS,
   POSITION,
-} from '../../../storage/directory.js';
+} from '../../../storage/directory.ts';
 import {
   CACHE_FILES,
   CREATING,
@@ -32,8 +32,8 @@ import {
   RUNTIMES,
   STARTED,
   SYSTEM_RECORD,
-} from '../layout.js';
-import type { MachineFacts, UnitFacts } from '../plan/facts.js';
+} from '../layout.ts';
+import type { MachineFacts, UnitFacts } from '../plan/facts.ts';
 
 const TOOLS = ['tar', 'gzip', 'flock', 'runuser', 'systemd-sysusers', 'systemd-socket-activate'];
 

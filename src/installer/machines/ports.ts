@@ -7,11 +7,11 @@
  * both of them. The connections between a1 and a2 are in use already, and are not probed.
  */
 import { isIP } from 'node:net';
-import { API_PORT, formatAddress, METRICS_PORT, PEER_PORT, runsManager } from '../layout.js';
-import type { Reached } from '../plan/facts.js';
-import { hasDefaultMetricsPort, listChangedSettings } from '../settings.js';
-import type { Host } from './host.js';
-import { readFirstLine, runScript, type Session, summarize } from './shell.js';
+import { API_PORT, formatAddress, METRICS_PORT, PEER_PORT, runsManager } from '../layout.ts';
+import type { Reached } from '../plan/facts.ts';
+import { hasDefaultMetricsPort, listChangedSettings } from '../settings.ts';
+import type { Host } from './host.ts';
+import { readFirstLine, runScript, type Session, summarize } from './shell.ts';
 
 const CONNECT_SECONDS = 5;
 

@@ -5,7 +5,7 @@
  * reboot that was scheduled by then, and vanishes at the next boot. `PREPARE_REBOOT` is written if
  * the script ends in a reboot, and survives that reboot.
  */
-import { PREPARE_BOOT, PREPARE_REBOOT, ROOT } from '../layout.js';
+import { PREPARE_BOOT, PREPARE_REBOOT, ROOT } from '../layout.ts';
 
 /** systemd-logind announces a reboot here, for example after `shutdown -r +1`. */
 const SCHEDULED = '/run/systemd/shutdown/scheduled';

@@ -7,13 +7,13 @@
  * connects again until `PREPARE_BOOT` is gone, because /run is empty after a boot. If the run is
  * interrupted in the meantime, the next run finds the record, and does not repeat the script.
  */
-import { formatDuration } from '../../model/text/durations.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { ConnectionLost, InstallError } from '../errors.js';
-import { ROOT } from '../layout.js';
-import type { MachineFacts } from '../plan/facts.js';
-import { report } from './health.js';
-import type { Host } from './host.js';
+import { formatDuration } from '../../model/text/durations.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { ConnectionLost, InstallError } from '../errors.ts';
+import { ROOT } from '../layout.ts';
+import type { MachineFacts } from '../plan/facts.ts';
+import { report } from './health.ts';
+import type { Host } from './host.ts';
 
 /** `ufw limit` locks out an address that opens six connections within 30 seconds. */
 const RECONNECT_MS = 8000;

@@ -1,20 +1,20 @@
 /** The steps that `cluster apply` and `cluster install` have in common. */
 
-import type { ClusterFile, Machine } from '../cluster-file.js';
-import { InstallError } from '../errors.js';
-import { findArchitecture } from '../plan/checks.js';
+import type { ClusterFile, Machine } from '../cluster-file.ts';
+import { InstallError } from '../errors.ts';
+import { findArchitecture } from '../plan/checks.ts';
 import {
   type Installation,
   isSameInstallation,
   type MachineFacts,
   type Reached,
   type Rollback,
-} from '../plan/facts.js';
-import { saveRecoveryKey } from '../recovery-keys.js';
-import type { Release } from '../release.js';
-import { formatSettings } from '../settings.js';
-import { report } from './health.js';
-import type { Host } from './host.js';
+} from '../plan/facts.ts';
+import { saveRecoveryKey } from '../recovery-keys.ts';
+import type { Release } from '../release.ts';
+import { formatSettings } from '../settings.ts';
+import { report } from './health.ts';
+import type { Host } from './host.ts';
 
 /** The checks refuse a machine of another architecture before anything is uploaded to it. */
 const getArchitecture = ({ system }: MachineFacts) => findArchitecture(system) ?? 'x64';

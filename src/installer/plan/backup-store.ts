@@ -7,10 +7,10 @@ import {
   isSamePlace,
   type Retention,
   type StoreAddress,
-} from '../../model/backups/store.js';
-import { formatExactDuration } from '../../model/text/durations.js';
-import type { BackupStoreView } from '../../protocol/backups/store-schemas.js';
-import type { BackupsSection } from '../cluster-file.js';
+} from '../../model/backups/store.ts';
+import { formatExactDuration } from '../../model/text/durations.ts';
+import type { BackupStoreView } from '../../protocol/backups/store-schemas.ts';
+import type { BackupsSection } from '../cluster-file.ts';
 
 export type CurrentStore = Omit<BackupStoreView, 'last' | 'error' | 'warning'>;
 

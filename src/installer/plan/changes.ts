@@ -10,13 +10,13 @@
  * 3. `listSteps` puts the remaining changes in order. Here, only w1 joins.
  */
 
-import { majority } from '../../../raft/quorum.js';
-import { shell } from '../../model/text/shell.js';
-import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION, OWN_RELEASE } from '../../model/versions.js';
-import type { Machine } from '../cluster-file.js';
-import { runsManager, runsWorker } from '../layout.js';
-import { getApiUrl, listChangedSettings, listManagerHosts } from '../settings.js';
+import { majority } from '../../../raft/quorum.ts';
+import { shell } from '../../model/text/shell.ts';
+import { isOlderRelease } from '../../model/util/compare-releases.ts';
+import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION, OWN_RELEASE } from '../../model/versions.ts';
+import type { Machine } from '../cluster-file.ts';
+import { runsManager, runsWorker } from '../layout.ts';
+import { getApiUrl, listChangedSettings, listManagerHosts } from '../settings.ts';
 import {
   findManager,
   findNode,
@@ -27,7 +27,7 @@ import {
   isVoter,
   type LedCluster,
   type Reached,
-} from './facts.js';
+} from './facts.ts';
 import {
   describeManagerCount,
   describeSkipped,
@@ -40,7 +40,7 @@ import {
   refuse,
   type Situation,
   type Step,
-} from './plan.js';
+} from './plan.ts';
 
 /** The machines that have answered, grouped by what they need. Each machine is in one group. */
 interface Needs {

@@ -1,8 +1,8 @@
 /** The pure checks of the machines, which a run makes before it changes anything. */
-import { formatDuration } from '../../model/text/durations.js';
-import type { Architecture } from '../cluster-file.js';
-import { DATA_ROOT, ROOT } from '../layout.js';
-import type { Reached } from './facts.js';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { Architecture } from '../cluster-file.ts';
+import { DATA_ROOT, ROOT } from '../layout.ts';
+import type { Reached } from './facts.ts';
 
 const SYSTEMS: Readonly<Record<string, Architecture>> = {
   'Linux x86_64': 'x64',

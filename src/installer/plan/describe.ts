@@ -1,10 +1,10 @@
 /** Describes the steps of a plan, which `quorate cluster apply` prints before it begins. */
-import { pluralize } from '../../model/text/counts.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { formatTime } from '../../terminal/output.js';
-import { runsManager } from '../layout.js';
-import { getVersion } from './facts.js';
-import { listNames, type Step } from './plan.js';
+import { pluralize } from '../../model/text/counts.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { formatTime } from '../../terminal/output.ts';
+import { runsManager } from '../layout.ts';
+import { getVersion } from './facts.ts';
+import { listNames, type Step } from './plan.ts';
 
 export type RunningTask = Pick<
   TaskView,

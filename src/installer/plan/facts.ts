@@ -2,13 +2,13 @@
  * What one run of `quorate cluster apply` learns about the machines and the cluster before it makes
  * its plan. "The file" is the user's cluster.yaml, and "the unit" is Quorate's systemd service.
  */
-import type { AtMostOnceCounts } from '../../model/tasks/attempts.js';
-import type { ClusterVersionView } from '../../protocol/schemas/cluster.js';
-import type { ManagerView } from '../../protocol/schemas/managers.js';
-import type { NodeView } from '../../protocol/schemas/nodes.js';
-import type { VolumeView } from '../../protocol/schemas/volumes.js';
-import type { Machine } from '../cluster-file.js';
-import { type Role, runsManager, runsWorker } from '../layout.js';
+import type { AtMostOnceCounts } from '../../model/tasks/attempts.ts';
+import type { ClusterVersionView } from '../../protocol/schemas/cluster.ts';
+import type { ManagerView } from '../../protocol/schemas/managers.ts';
+import type { NodeView } from '../../protocol/schemas/nodes.ts';
+import type { VolumeView } from '../../protocol/schemas/volumes.ts';
+import type { Machine } from '../cluster-file.ts';
+import { type Role, runsManager, runsWorker } from '../layout.ts';
 
 export interface Installation {
   /** The name of a directory in /opt/quorate/releases: a version, a dash and a checksum. */

@@ -5,10 +5,10 @@
  * and the run plans again afterwards. If there is still no leader then, the plan is a refusal that
  * tells the user what to do.
  */
-import { majority } from '../../../raft/quorum.js';
-import { runsManager } from '../layout.js';
-import { hasMoved } from '../settings.js';
-import { type Installation, isSameInstallation, type Reached } from './facts.js';
+import { majority } from '../../../raft/quorum.ts';
+import { runsManager } from '../layout.ts';
+import { hasMoved } from '../settings.ts';
+import { type Installation, isSameInstallation, type Reached } from './facts.ts';
 import {
   describeUnreached,
   EMPTY_PLAN,
@@ -18,7 +18,7 @@ import {
   refuse,
   type Situation,
   type Start,
-} from './plan.js';
+} from './plan.ts';
 
 /** Whether the file gives the machine a new address. */
 const isMoving = ({ facts, wanted }: Reached): boolean => hasMoved(facts, wanted.settings);

@@ -23,10 +23,10 @@
  * manager. No connected manager is restarted while a voter is down and will stay down.
  */
 
-import { runsManager } from '../layout.js';
-import { planChanges } from './changes.js';
-import { type ClusterFacts, findNode, findProblem, type Reached } from './facts.js';
-import { planRevival } from './leaderless.js';
+import { runsManager } from '../layout.ts';
+import { planChanges } from './changes.ts';
+import { type ClusterFacts, findNode, findProblem, type Reached } from './facts.ts';
+import { planRevival } from './leaderless.ts';
 import {
   checkReach,
   describeManagerCount,
@@ -38,7 +38,7 @@ import {
   refuse,
   type Situation,
   type Step,
-} from './plan.js';
+} from './plan.ts';
 
 export function makePlan(situation: Situation): Plan {
   const { reached, cluster, create } = situation;

@@ -2,10 +2,10 @@
  * A plan lists the steps that one run of `quorate cluster apply` will carry out. This file has the
  * types of a plan, and the parts that all plans share. make-plan.ts explains how a plan is made.
  */
-import { majority } from '../../../raft/quorum.js';
-import { runsManager } from '../layout.js';
-import { checkMachines } from './checks.js';
-import type { ClusterFacts, Installation, Reached, RestoreRecord, Unreached } from './facts.js';
+import { majority } from '../../../raft/quorum.ts';
+import { runsManager } from '../layout.ts';
+import { checkMachines } from './checks.ts';
+import type { ClusterFacts, Installation, Reached, RestoreRecord, Unreached } from './facts.ts';
 
 /** Everything that a plan is made from. "The file" is always the user's cluster.yaml. */
 export interface Situation {

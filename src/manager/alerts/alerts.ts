@@ -3,15 +3,15 @@
  * other files of this folder. A *scope* is the list of queues that a token may see, and is
  * undefined for a token that sees the whole cluster.
  */
-import type { ClusterState } from '../../cluster/state/state.js';
-import { EVERYTHING, inScope } from '../../model/access/scope.js';
-import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.js';
-import type { QueueSummary } from '../../protocol/schemas/overview.js';
-import { summarizeQueues } from '../summaries/queues.js';
-import { getServiceStatus } from '../summaries/services.js';
-import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.js';
-import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
-import { computeChannelAlerts } from './channels.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { EVERYTHING, inScope } from '../../model/access/scope.ts';
+import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.ts';
+import type { QueueSummary } from '../../protocol/schemas/overview.ts';
+import { summarizeQueues } from '../summaries/queues.ts';
+import { getServiceStatus } from '../summaries/services.ts';
+import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.ts';
+import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.ts';
+import { computeChannelAlerts } from './channels.ts';
 import {
   computeClockAlerts,
   computeControllerAlerts,
@@ -21,7 +21,7 @@ import {
   computeQuorumAlerts,
   computeSilentManagerAlerts,
   computeToleranceAlerts,
-} from './managers.js';
+} from './managers.ts';
 import {
   computeFirewallAlerts,
   computeLostNodeAlerts,
@@ -30,24 +30,24 @@ import {
   computeNodeProblemAlerts,
   computeSilentNodeAlerts,
   listTrouble,
-} from './nodes.js';
-import { computeProxyAlerts } from './proxy.js';
-import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from './queues.js';
-import { computeRestorePauseAlerts } from './restore.js';
-import { computeScheduleAlerts } from './schedules.js';
-import { findCause } from './service-causes.js';
+} from './nodes.ts';
+import { computeProxyAlerts } from './proxy.ts';
+import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from './queues.ts';
+import { computeRestorePauseAlerts } from './restore.ts';
+import { computeScheduleAlerts } from './schedules.ts';
+import { findCause } from './service-causes.ts';
 import {
   computeCrashLoopAlerts,
   computeImageVolumeAlerts,
   computeMemoryAlerts,
   computeServiceAlerts,
   computeSpreadAlerts,
-} from './services.js';
-import type { AlertQuery, AlertSources } from './sources.js';
-import { computeBlockAlerts, computeStallAlerts } from './stalls.js';
-import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
-import { computeVolumeBackupAlerts } from './volume-backups.js';
-import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows.js';
+} from './services.ts';
+import type { AlertQuery, AlertSources } from './sources.ts';
+import { computeBlockAlerts, computeStallAlerts } from './stalls.ts';
+import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.ts';
+import { computeVolumeBackupAlerts } from './volume-backups.ts';
+import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows.ts';
 
 /** Notifications track up to this many nodes, services or queues with the same alert separately. */
 const MAX_TRACKED = 1000;

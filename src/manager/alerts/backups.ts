@@ -1,8 +1,8 @@
 /* The alerts about the backups of the cluster's state. */
-import { type Alert, createAlert } from '../../model/alert.js';
-import { formatStore, getOverdueMs } from '../../model/backups/store.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { AlertSources } from './sources.js';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import { formatStore, getOverdueMs } from '../../model/backups/store.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { AlertSources } from './sources.ts';
 
 /** The backups that each manager writes to the directory in its `--backup-to`. */
 export function computeBackupAlerts({ replica, backups, config }: AlertSources): Alert[] {

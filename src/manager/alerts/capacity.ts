@@ -2,20 +2,20 @@
  * The alerts about managers that run out of disk space or memory. The levels of a disk are, from
  * best to worst: ample, low, short, out and full.
  */
-import type { ClusterState } from '../../cluster/state/state.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
 import {
   getNodeLimit,
   isLargeQueue,
   mustLeaveSpace,
   payloadStorageBytes,
   stateBytes,
-} from '../../cluster/state/usage.js';
-import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
-import { getStateLimit } from '../../model/settings.js';
-import type { Leadership } from '../leadership/leadership.js';
-import type { ManagerEntry } from '../membership/address-book.js';
-import { type DiskSpace, getDiskLevel, isAtLeast } from '../shared/disk-space.js';
-import { formatHeapWarning, formatMiB } from '../shared/heap-capacity.js';
+} from '../../cluster/state/usage.ts';
+import { type Alert, type AlertCode, createAlert } from '../../model/alert.ts';
+import { getStateLimit } from '../../model/settings.ts';
+import type { Leadership } from '../leadership/leadership.ts';
+import type { ManagerEntry } from '../membership/address-book.ts';
+import { type DiskSpace, getDiskLevel, isAtLeast } from '../shared/disk-space.ts';
+import { formatHeapWarning, formatMiB } from '../shared/heap-capacity.ts';
 
 const WARNING_SHARE = 0.8;
 /** A large disk is reported below this share of free space, long before its level changes. */

@@ -1,7 +1,7 @@
-import { type Alert, createAlert } from '../../model/alert.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import type { Replica } from '../replica/replica.js';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { Replica } from '../replica/replica.ts';
 
 /**
  * A receiver that is busy for a moment is not worth an alert, because the message is sent again.

@@ -1,7 +1,7 @@
-import { type LastWrite, readLastWrite } from '../../../storage/torn-tails.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import type { WallTime } from '../../model/time.js';
-import type { ManagerConfig } from '../shared/config.js';
+import { type LastWrite, readLastWrite } from '../../../storage/torn-tails.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { ManagerConfig } from '../shared/config.ts';
 
 /** How long the alert lasts if a loss is unlikely or impossible. */
 const WARNING_MS = 86_400_000;

@@ -1,15 +1,15 @@
 /** The alerts about the managers themselves: their quorum, flags, states and clocks. */
 
-import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
-import { majority } from '../../../raft/quorum.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import { describeSkew } from '../leadership/controllers/clocks.js';
-import type { Leadership } from '../leadership/leadership.js';
-import { formatBrokenLinks } from '../membership/connectivity.js';
-import type { Replica } from '../replica/replica.js';
-import { findDifferences } from '../shared/cluster-flags.js';
-import { getFailureTolerance } from '../summaries/failure-tolerance.js';
-import type { AlertSources } from './sources.js';
+import { NO_SERVER, type ServerId } from '../../../raft/ids.ts';
+import { majority } from '../../../raft/quorum.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import { describeSkew } from '../leadership/controllers/clocks.ts';
+import type { Leadership } from '../leadership/leadership.ts';
+import { formatBrokenLinks } from '../membership/connectivity.ts';
+import type { Replica } from '../replica/replica.ts';
+import { findDifferences } from '../shared/cluster-flags.ts';
+import { getFailureTolerance } from '../summaries/failure-tolerance.ts';
+import type { AlertSources } from './sources.ts';
 
 /** A manager that has restarted or stalled needs a moment before it reports all its links again. */
 const MIN_BROKEN_LINK_MS = 5000;

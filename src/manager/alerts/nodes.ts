@@ -7,23 +7,23 @@ import {
   findDegradedNodes,
   findFailingNodes,
   findStuckTasks,
-} from '../../cluster/queries/nodes/failing-nodes.js';
-import { describeWork, isDegraded } from '../../cluster/state/nodes/failure-rates.js';
-import type { NodeEntry } from '../../cluster/state/state.js';
-import { canSee, isWithin, scopeOf, toScope } from '../../model/access/scope.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import { isCrashLooping } from '../../model/nodes/crashes.js';
-import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.js';
-import { joinsNetwork } from '../../model/services/addresses.js';
-import type { Task } from '../../model/task.js';
-import { formatFirst } from '../../model/text/counts.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Leadership } from '../leadership/leadership.js';
-import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
-import type { Replica } from '../replica/replica.js';
-import type { AlertQuery } from './sources.js';
+} from '../../cluster/queries/nodes/failing-nodes.ts';
+import { describeWork, isDegraded } from '../../cluster/state/nodes/failure-rates.ts';
+import type { NodeEntry } from '../../cluster/state/state.ts';
+import { canSee, isWithin, scopeOf, toScope } from '../../model/access/scope.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import { isCrashLooping } from '../../model/nodes/crashes.ts';
+import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.ts';
+import { joinsNetwork } from '../../model/services/addresses.ts';
+import type { Task } from '../../model/task.ts';
+import { formatFirst } from '../../model/text/counts.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { Leadership } from '../leadership/leadership.ts';
+import { isStoppedOnPurpose } from '../membership/scrape-targets.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED_NODES = 5;
 

@@ -1,7 +1,7 @@
-import { inScope, type Scope } from '../../model/access/scope.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import type { Replica } from '../replica/replica.js';
-import { MAX_PROXY_SILENCE_MS } from '../shared/proxy-polls.js';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import type { Replica } from '../replica/replica.ts';
+import { MAX_PROXY_SILENCE_MS } from '../shared/proxy-polls.ts';
 
 /**
  * For how long no proxy has fetched its routes from any manager. Returns null on a follower, and in

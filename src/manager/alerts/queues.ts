@@ -3,23 +3,23 @@
  * consists of the tasks of a queue that share a group name, such as a customer. In an ordered
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
-import { findMostHeldGroup } from '../../cluster/queries/queues/groups.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
-import { isFull } from '../../model/queue.js';
-import { isFailure } from '../../model/tasks/attempts.js';
-import { pluralize } from '../../model/text/counts.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import type { QueueSummary } from '../../protocol/schemas/overview.js';
-import type { Bottleneck, QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
-import { formatStarvation } from '../../protocol/text/queues.js';
-import { formatHalts, formatPausedGroups } from '../leadership/queues/bottleneck.js';
-import { findStarvation } from '../leadership/queues/starvation.js';
-import type { Replica } from '../replica/replica.js';
-import { listPauses } from '../summaries/pauses.js';
-import { describeRecentDeployment } from './recent-deployment.js';
-import type { AlertQuery } from './sources.js';
+import { findMostHeldGroup } from '../../cluster/queries/queues/groups.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.ts';
+import { isFull } from '../../model/queue.ts';
+import { isFailure } from '../../model/tasks/attempts.ts';
+import { pluralize } from '../../model/text/counts.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { QueueSummary } from '../../protocol/schemas/overview.ts';
+import type { Bottleneck, QueueView, StarvedBy } from '../../protocol/schemas/queues.ts';
+import { formatStarvation } from '../../protocol/text/queues.ts';
+import { formatHalts, formatPausedGroups } from '../leadership/queues/bottleneck.ts';
+import { findStarvation } from '../leadership/queues/starvation.ts';
+import type { Replica } from '../replica/replica.ts';
+import { listPauses } from '../summaries/pauses.ts';
+import { describeRecentDeployment } from './recent-deployment.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED_QUEUES = 3;
 /** PERF: the search for the queue that holds the slots visits all running tasks. */

@@ -2,15 +2,15 @@
  * A rollout cannot notice that a version breaks a rare job, or a task that wakes up later. If a queue
  * begins to fail within a day of a deployment of its workers, the alert names that deployment.
  */
-import { listVersionHandlers } from '../../cluster/queries/services/instance-workers.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import { getLatest } from '../../model/deployment.js';
-import { getVersion, type Service } from '../../model/service.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { FailingQueue } from '../shared/queues/recorder.js';
+import { listVersionHandlers } from '../../cluster/queries/services/instance-workers.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import { getLatest } from '../../model/deployment.ts';
+import { getVersion, type Service } from '../../model/service.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { FailingQueue } from '../shared/queues/recorder.ts';
 
 const RECENT_MS = 24 * 3_600_000;
 

@@ -1,9 +1,9 @@
-import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import { downtimeSince } from '../../model/dates.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { ClusterTime } from '../../model/time.js';
+import { ALL_SERVICES } from '../../cluster/state/queues/paused.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import { downtimeSince } from '../../model/dates.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { ClusterTime } from '../../model/time.ts';
 
 const MAX_PAUSE_MS = 3_600_000;
 

@@ -1,7 +1,7 @@
-import { canSee } from '../../model/access/scope.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import type { Schedule } from '../../model/schedule.js';
-import type { AlertQuery } from './sources.js';
+import { canSee } from '../../model/access/scope.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import type { Schedule } from '../../model/schedule.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED_SCHEDULES = 3;
 

@@ -2,20 +2,20 @@
  * Suppose that a node has 4 GiB of memory, its services use 3 GiB, and a job needs 2 GiB. The job
  * would fit on the empty node, but it will never start, because services do not finish.
  */
-import type { NodeEntry, NodeLoad, SchedulingClass } from '../../cluster/state/entries.js';
+import type { NodeEntry, NodeLoad, SchedulingClass } from '../../cluster/state/entries.ts';
 import {
   addUsage,
   createLoad,
   getCapacity,
   getUsed,
   toAmounts,
-} from '../../cluster/state/nodes/placement.js';
-import { firstWaiting } from '../../cluster/state/queues/start-order.js';
-import { dueSinceMs } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { isRollingOut } from '../../model/service.js';
-import { getStopCause } from '../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../model/time.js';
+} from '../../cluster/state/nodes/placement.ts';
+import { firstWaiting } from '../../cluster/state/queues/start-order.ts';
+import { dueSinceMs } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { isRollingOut } from '../../model/service.ts';
+import { getStopCause } from '../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../model/time.ts';
 
 /** Services may need the room only for a while, as at a peak of load or while a node reboots. */
 const MIN_WAIT_MS = 30 * 60_000;

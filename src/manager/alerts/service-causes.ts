@@ -2,14 +2,14 @@
  * Tells whether a service lacks its instances for a harmless reason, or because something is
  * broken.
  */
-import { isDown, isRepair } from '../../cluster/queries/services/outages.js';
-import { type ObservedInstance, observeAll } from '../../cluster/queries/services/services.js';
-import { isOffApplicationNode, isSuitable } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';
-import type { ClusterTime } from '../../model/time.js';
-import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
-import type { ServiceStatus } from '../summaries/services.js';
+import { isDown, isRepair } from '../../cluster/queries/services/outages.ts';
+import { type ObservedInstance, observeAll } from '../../cluster/queries/services/services.ts';
+import { isOffApplicationNode, isSuitable } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import { getVersion, type Service, toInstanceSpec } from '../../model/service.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { isStoppedOnPurpose } from '../membership/scrape-targets.ts';
+import type { ServiceStatus } from '../summaries/services.ts';
 
 /** The first replacement of a failed instance is created within this time. */
 const MAX_BACKOFF_MS = 60_000;

@@ -2,29 +2,29 @@ import {
   CRASH_LOOP_CRASHES,
   CRASH_LOOP_WINDOW_MS,
   findCrashLoop,
-} from '../../cluster/queries/services/crash-loops.js';
-import { findEligibleNodes, observeAll } from '../../cluster/queries/services/services.js';
-import { getLabel } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { inScope } from '../../model/access/scope.js';
+} from '../../cluster/queries/services/crash-loops.ts';
+import { findEligibleNodes, observeAll } from '../../cluster/queries/services/services.ts';
+import { getLabel } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import { inScope } from '../../model/access/scope.ts';
 import {
   type Alert,
   type AlertCode,
   compareAlerts,
   createAlert,
   type DetailedAlert,
-} from '../../model/alert.js';
-import { taskId } from '../../model/ids.js';
-import { queueOf } from '../../model/queue.js';
-import { asRunning, getVersion, type Service, toInstanceSpec } from '../../model/service.js';
-import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-volumes.js';
-import { summarizeError } from '../../model/tasks/error-text.js';
-import { shell } from '../../model/text/shell.js';
-import type { WallTime } from '../../model/time.js';
-import type { Replica } from '../replica/replica.js';
-import type { ServiceStatus } from '../summaries/services.js';
-import type { DiagnosedService } from './service-causes.js';
-import type { AlertQuery } from './sources.js';
+} from '../../model/alert.ts';
+import { taskId } from '../../model/ids.ts';
+import { queueOf } from '../../model/queue.ts';
+import { asRunning, getVersion, type Service, toInstanceSpec } from '../../model/service.ts';
+import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-volumes.ts';
+import { summarizeError } from '../../model/tasks/error-text.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ServiceStatus } from '../summaries/services.ts';
+import type { DiagnosedService } from './service-causes.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED_SERVICES = 5;
 const HOUR_MS = 3_600_000;

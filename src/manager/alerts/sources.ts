@@ -1,11 +1,11 @@
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { Scope } from '../../model/access/scope.js';
-import type { Alert } from '../../model/alert.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { BackupSchedule } from '../backups/schedule.js';
-import type { StoreBackups } from '../backups/store-backups.js';
-import type { Replica } from '../replica/replica.js';
-import type { ManagerConfig } from '../shared/config.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { Scope } from '../../model/access/scope.ts';
+import type { Alert } from '../../model/alert.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { BackupSchedule } from '../backups/schedule.ts';
+import type { StoreBackups } from '../backups/store-backups.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ManagerConfig } from '../shared/config.ts';
 
 /** The parts of a manager from which its alerts are computed. */
 export interface AlertSources {

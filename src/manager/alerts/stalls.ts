@@ -1,15 +1,15 @@
-import type { ClusterState } from '../../cluster/state/state.js';
-import { canSee, inScope, type Scope } from '../../model/access/scope.js';
-import { createAlert, type DetailedAlert } from '../../model/alert.js';
-import type { Task } from '../../model/task.js';
-import { isStuck } from '../../model/tasks/attempts.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import type { ClusterTime } from '../../model/time.js';
-import { type Stall, usesRoom } from '../leadership/queues/stalls.js';
-import type { Replica } from '../replica/replica.js';
-import { createQueueAlert } from './queues.js';
-import type { AlertQuery } from './sources.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { canSee, inScope, type Scope } from '../../model/access/scope.ts';
+import { createAlert, type DetailedAlert } from '../../model/alert.ts';
+import type { Task } from '../../model/task.ts';
+import { isStuck } from '../../model/tasks/attempts.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { type Stall, usesRoom } from '../leadership/queues/stalls.ts';
+import type { Replica } from '../replica/replica.ts';
+import { createQueueAlert } from './queues.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED = 3;
 /** The facts of an alert are stored with each channel, so they must stay small. */

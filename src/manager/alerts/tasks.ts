@@ -2,22 +2,22 @@
  * The alerts about tasks that cannot run or have failed. A scheduling class stands for all waiting
  * tasks that need the same kind of node, and its `placeable` is the number of those that are due.
  */
-import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.js';
-import type { SchedulingClass } from '../../cluster/state/entries.js';
-import { isSuitable } from '../../cluster/state/nodes/placement.js';
-import { isQueuePaused } from '../../cluster/state/queues/shared-limits.js';
-import { firstWaiting } from '../../cluster/state/queues/start-order.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
-import type { Task } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import { must } from '../../model/util/invariant.js';
-import type { Throughput } from '../../protocol/schemas/overview.js';
-import { explain } from '../../scheduler/explain/explain.js';
-import { ServiceRoom } from './service-capacity.js';
-import type { AlertQuery } from './sources.js';
+import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.ts';
+import type { SchedulingClass } from '../../cluster/state/entries.ts';
+import { isSuitable } from '../../cluster/state/nodes/placement.ts';
+import { isQueuePaused } from '../../cluster/state/queues/shared-limits.ts';
+import { firstWaiting } from '../../cluster/state/queues/start-order.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.ts';
+import type { Task } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { must } from '../../model/util/invariant.ts';
+import type { Throughput } from '../../protocol/schemas/overview.ts';
+import { explain } from '../../scheduler/explain/explain.ts';
+import { ServiceRoom } from './service-capacity.ts';
+import type { AlertQuery } from './sources.ts';
 
 /** PERF: each kind of task is compared with every node, so a large cluster looks at fewer kinds. */
 const MAX_COMPARISONS = 100_000;

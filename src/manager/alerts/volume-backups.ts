@@ -4,21 +4,21 @@ import {
   hasHealthyInstance,
   listBusyVolumes,
   MAX_BACKUPS_PER_NODE,
-} from '../../cluster/queries/backups.js';
-import { findVolumeProblem } from '../../cluster/queries/volumes.js';
-import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import { getDumpCommands } from '../../model/backups/volumes.js';
-import { formatBytes } from '../../model/text/bytes.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { shell } from '../../model/text/shell.js';
-import { must } from '../../model/util/invariant.js';
-import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
-import type { Replica } from '../replica/replica.js';
-import { summarizeVolumeBackups } from '../summaries/backups.js';
-import type { AlertQuery } from './sources.js';
+} from '../../cluster/queries/backups.ts';
+import { findVolumeProblem } from '../../cluster/queries/volumes.ts';
+import { ALL_SERVICES } from '../../cluster/state/queues/paused.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import { type Alert, createAlert } from '../../model/alert.ts';
+import { getDumpCommands } from '../../model/backups/volumes.ts';
+import { formatBytes } from '../../model/text/bytes.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { shell } from '../../model/text/shell.ts';
+import { must } from '../../model/util/invariant.ts';
+import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.ts';
+import type { Replica } from '../replica/replica.ts';
+import { summarizeVolumeBackups } from '../summaries/backups.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_ALERTS = 5;
 

@@ -1,14 +1,14 @@
-import { type RecordLookup, readPack } from '../../cluster/state/tasks/finished.js';
+import { type RecordLookup, readPack } from '../../cluster/state/tasks/finished.ts';
 import {
   getSlot,
   type PackSummary,
   type SlotGroup,
-} from '../../cluster/state/tasks/pack-header.js';
-import { canSee, EVERYTHING, inScope } from '../../model/access/scope.js';
-import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { AlertQuery } from './sources.js';
+} from '../../cluster/state/tasks/pack-header.ts';
+import { canSee, EVERYTHING, inScope } from '../../model/access/scope.ts';
+import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;

@@ -1,10 +1,10 @@
-import type { EventLine } from '../../protocol/events.js';
-import type { RequestInput, ResponseOf } from '../../protocol/http.js';
-import type { WriteStamp } from '../../protocol/late-write-headers.js';
-import type { JsonRoute } from '../../protocol/routes.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import type { Patience } from '../overload/work-lane.js';
-import type { Caller } from '../shared/roles.js';
+import type { EventLine } from '../../protocol/events.ts';
+import type { RequestInput, ResponseOf } from '../../protocol/http.ts';
+import type { WriteStamp } from '../../protocol/late-write-headers.ts';
+import type { JsonRoute } from '../../protocol/routes.ts';
+import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
+import type { Patience } from '../overload/work-lane.ts';
+import type { Caller } from '../shared/roles.ts';
 
 export interface CallContext {
   /** Whether a follower has forwarded the call. It must not be forwarded again. */

@@ -1,8 +1,8 @@
-import type { ObjectStore, StoreOptions } from '../../backups/object-store.js';
-import { openStore } from '../../backups/store.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { BackupStore } from '../../model/backups/store.js';
-import { QuorateError } from '../../protocol/errors.js';
+import type { ObjectStore, StoreOptions } from '../../backups/object-store.ts';
+import { openStore } from '../../backups/store.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { BackupStore } from '../../model/backups/store.ts';
+import { QuorateError } from '../../protocol/errors.ts';
 
 export const storeNotSet = (): QuorateError =>
   new QuorateError(

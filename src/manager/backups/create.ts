@@ -2,7 +2,7 @@
  * Makes a backup of the cluster's state from a snapshot of a manager's storage. file.ts has the
  * format.
  */
-import type { LocalSnapshot, SnapshotOptions, Storage } from '../../../storage/storage.js';
+import type { LocalSnapshot, SnapshotOptions, Storage } from '../../../storage/storage.ts';
 import {
   ACCESS_KEY,
   decodeAccess,
@@ -10,16 +10,16 @@ import {
   encodeAccess,
   META_KEY,
   RECORD_VERSION,
-} from '../../cluster/codec/records.js';
-import { createState } from '../../cluster/state/state.js';
-import { formatTimeline } from '../../protocol/cluster-timeline.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { Clock } from '../../shared/clock.js';
-import { encryptFor } from '../keys/recovery-key.js';
-import { parseAddressBook } from '../membership/address-book.js';
-import type { Replica } from '../replica/replica.js';
-import { packBackup } from './file.js';
-import { BACKUP_FORMAT, type BackupHeader } from './header.js';
+} from '../../cluster/codec/records.ts';
+import { createState } from '../../cluster/state/state.ts';
+import { formatTimeline } from '../../protocol/cluster-timeline.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { encryptFor } from '../keys/recovery-key.ts';
+import { parseAddressBook } from '../membership/address-book.ts';
+import type { Replica } from '../replica/replica.ts';
+import { packBackup } from './file.ts';
+import { BACKUP_FORMAT, type BackupHeader } from './header.ts';
 import {
   isChannelKey,
   isSecretKey,
@@ -27,7 +27,7 @@ import {
   withCredentials,
   withoutTarget,
   withoutValues,
-} from './secrets.js';
+} from './secrets.ts';
 
 /**
  * While a backup's snapshot is open, deleted records keep their disk space. So a backup is stopped

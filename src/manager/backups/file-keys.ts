@@ -1,6 +1,6 @@
 import { createHmac } from 'node:crypto';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { requireStore } from './cluster-store.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { requireStore } from './cluster-store.ts';
 
 /**
  * Seals the key of one backup, or unseals a sealed key. Keys are in hex.

@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
-import { replaceFile } from '../../../storage/files.js';
-import { ChecksumVerifier, encodeTrailer, TRAILER_BYTES } from './checksum.js';
-import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
-import { openPlainFile } from './plain-file.js';
+import { replaceFile } from '../../../storage/files.ts';
+import { ChecksumVerifier, encodeTrailer, TRAILER_BYTES } from './checksum.ts';
+import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.ts';
+import { openPlainFile } from './plain-file.ts';
 
 /**
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds

@@ -1,7 +1,7 @@
-import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { TaskState } from '../../model/task.js';
-import type { WallTime } from '../../model/time.js';
-import type { EncryptedBox } from '../keys/recovery-key.js';
+import type { SnapshotMeta } from '../../../raft/entry.ts';
+import type { TaskState } from '../../model/task.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { EncryptedBox } from '../keys/recovery-key.ts';
 
 /** Must be raised with every change of the format. */
 export const BACKUP_FORMAT = 5;

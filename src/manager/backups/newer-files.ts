@@ -1,9 +1,9 @@
 import { createReadStream } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { decrypt } from '../keys/recovery-key.js';
-import { readBackupHeader } from './file.js';
-import type { BackupHeader } from './header.js';
+import { decrypt } from '../keys/recovery-key.ts';
+import { readBackupHeader } from './file.ts';
+import type { BackupHeader } from './header.ts';
 
 /**
  * Does for the files beside a backup what backups/replaced-key.ts does for a store. Returns the path

@@ -1,10 +1,10 @@
 /* A backup that was fetched from the store is still encrypted. It is decrypted only in memory. */
 import { createReadStream } from 'node:fs';
-import { AgeError, decrypt } from '../../backups/age.js';
-import { findAgeHeader } from '../../backups/download.js';
-import { openFileKey } from '../../backups/file-key.js';
-import { toAgeIdentity } from '../../backups/keys.js';
-import { BackupError } from './header.js';
+import { AgeError, decrypt } from '../../backups/age.ts';
+import { findAgeHeader } from '../../backups/download.ts';
+import { openFileKey } from '../../backups/file-key.ts';
+import { toAgeIdentity } from '../../backups/keys.ts';
+import { BackupError } from './header.ts';
 
 export interface PlainFile {
   readonly isEncrypted: boolean;

@@ -2,17 +2,17 @@
 import { createReadStream } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import { createDirectory } from '../../../storage/directory.js';
-import { getOverdueMs } from '../../model/backups/store.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { WallTime } from '../../model/time.js';
-import { formatTimeline } from '../../protocol/cluster-timeline.js';
-import type { Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { getLargest } from '../shared/cluster-flags.js';
-import type { BackupPlan } from '../shared/config.js';
-import { type BackupContext, createBackup, PROGRESS_PERIOD_MS } from './create.js';
-import { PART_SUFFIX, readBackupHeader, saveBackup } from './file.js';
+import { createDirectory } from '../../../storage/directory.ts';
+import { getOverdueMs } from '../../model/backups/store.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { WallTime } from '../../model/time.ts';
+import { formatTimeline } from '../../protocol/cluster-timeline.ts';
+import type { Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { getLargest } from '../shared/cluster-flags.ts';
+import type { BackupPlan } from '../shared/config.ts';
+import { type BackupContext, createBackup, PROGRESS_PERIOD_MS } from './create.ts';
+import { PART_SUFFIX, readBackupHeader, saveBackup } from './file.ts';
 
 const CHECK_INTERVAL_MS = 10_000;
 /**

@@ -4,19 +4,19 @@
  * backup's header, *sealed*: encrypted so that only the recovery key opens them.
  */
 
-import type { LocalSnapshot } from '../../../storage/storage.js';
+import type { LocalSnapshot } from '../../../storage/storage.ts';
 import {
   ACCESS_KEY,
   type AccessRecord,
   decodeAccess,
   encodeRecord,
-} from '../../cluster/codec/records.js';
-import { CHANNELS, SECRETS } from '../../cluster/state/entities.js';
-import type { StoreCredentials } from '../../model/backups/store.js';
-import type { Channel } from '../../model/channel.js';
-import type { Secret } from '../../model/secret.js';
-import { encryptFor } from '../keys/recovery-key.js';
-import type { BackupHeader } from './header.js';
+} from '../../cluster/codec/records.ts';
+import { CHANNELS, SECRETS } from '../../cluster/state/entities.ts';
+import type { StoreCredentials } from '../../model/backups/store.ts';
+import type { Channel } from '../../model/channel.ts';
+import type { Secret } from '../../model/secret.ts';
+import { encryptFor } from '../keys/recovery-key.ts';
+import type { BackupHeader } from './header.ts';
 
 /**
  * The values of each secret, by its id. A channel's target is kept as JSON, under `toChannelId`.

@@ -11,22 +11,22 @@
  * the schedule. At most one backup runs at a time.
  */
 
-import { encrypt } from '../../backups/age.js';
-import { toRecipient } from '../../backups/keys.js';
-import { createBackupName } from '../../backups/layout.js';
-import type { ObjectStore } from '../../backups/object-store.js';
-import { describePruneFailure } from '../../backups/probe.js';
-import { prune } from '../../backups/retention.js';
-import { uploadData, writeManifest } from '../../backups/upload.js';
-import { listDeclaredVolumes } from '../../cluster/queries/backups.js';
-import { type BackupStore, isSamePlace, type StoredBackup } from '../../model/backups/store.js';
-import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { formatTimeline } from '../../protocol/cluster-timeline.js';
-import { atNextPeriod, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Random } from '../../shared/random.js';
-import { openClusterStore, requireStore } from './cluster-store.js';
-import { type BackupContext, createBackup } from './create.js';
+import { encrypt } from '../../backups/age.ts';
+import { toRecipient } from '../../backups/keys.ts';
+import { createBackupName } from '../../backups/layout.ts';
+import type { ObjectStore } from '../../backups/object-store.ts';
+import { describePruneFailure } from '../../backups/probe.ts';
+import { prune } from '../../backups/retention.ts';
+import { uploadData, writeManifest } from '../../backups/upload.ts';
+import { listDeclaredVolumes } from '../../cluster/queries/backups.ts';
+import { type BackupStore, isSamePlace, type StoredBackup } from '../../model/backups/store.ts';
+import type { ClusterTime, MonotonicTime } from '../../model/time.ts';
+import { formatTimeline } from '../../protocol/cluster-timeline.ts';
+import { atNextPeriod, type Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { Random } from '../../shared/random.ts';
+import { openClusterStore, requireStore } from './cluster-store.ts';
+import { type BackupContext, createBackup } from './create.ts';
 
 const CHECK_MS = 10_000;
 const RETRY_MS = 60_000;

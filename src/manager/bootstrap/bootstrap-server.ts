@@ -1,9 +1,9 @@
 import fastify, { type FastifyReply } from 'fastify';
-import { routes } from '../../protocol/routes.js';
-import { WORKER_CONNECT_PATH } from '../../protocol/worker-messages.js';
-import { sendProblem } from '../api/http/errors.js';
-import type { Endpoint } from '../shared/config.js';
-import type { Bootstrapper } from './bootstrapper.js';
+import { routes } from '../../protocol/routes.ts';
+import { WORKER_CONNECT_PATH } from '../../protocol/worker-messages.ts';
+import { sendProblem } from '../api/http/errors.ts';
+import type { Endpoint } from '../shared/config.ts';
+import type { Bootstrapper } from './bootstrapper.ts';
 
 /** The id comes from an unauthenticated request, and ends up in log messages. */
 const MAX_CLUSTER_ID_LENGTH = 128;

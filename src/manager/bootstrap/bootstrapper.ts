@@ -5,24 +5,24 @@
  * that a manager which crashes halfway continues with the same choice.
  */
 
-import type { Configuration } from '../../../raft/entry.js';
-import { type ServerId, serverId } from '../../../raft/ids.js';
-import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { getNewestVersion, VERSIONS } from '../../model/versions.js';
-import { type Problem, problem } from '../../protocol/errors.js';
-import type { ManagerIdentity } from '../../protocol/schemas/managers.js';
-import type { Transport } from '../../protocol/transport.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { jitter, type Random, randomString } from '../../shared/random.js';
-import { deriveJoinKey } from '../keys/token.js';
-import { encodeAddressBook } from '../membership/address-book.js';
-import type { KnownBook } from '../membership/known-managers.js';
-import { createAddressBook, type JoinRequest } from '../membership/requests.js';
-import { NO_INPUT } from '../shared/calls.js';
-import { ConfigError, type ManagerSettings } from '../shared/config.js';
-import { LimitedLog } from '../shared/log-limit.js';
-import { decideBootstrap, findFoundingProblem, type LocalState, type PeerState } from './decide.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import { type ServerId, serverId } from '../../../raft/ids.ts';
+import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.ts';
+import { getNewestVersion, VERSIONS } from '../../model/versions.ts';
+import { type Problem, problem } from '../../protocol/errors.ts';
+import type { ManagerIdentity } from '../../protocol/schemas/managers.ts';
+import type { Transport } from '../../protocol/transport.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { jitter, type Random, randomString } from '../../shared/random.ts';
+import { deriveJoinKey } from '../keys/token.ts';
+import { encodeAddressBook } from '../membership/address-book.ts';
+import type { KnownBook } from '../membership/known-managers.ts';
+import { createAddressBook, type JoinRequest } from '../membership/requests.ts';
+import { NO_INPUT } from '../shared/calls.ts';
+import { ConfigError, type ManagerSettings } from '../shared/config.ts';
+import { LimitedLog } from '../shared/log-limit.ts';
+import { decideBootstrap, findFoundingProblem, type LocalState, type PeerState } from './decide.ts';
 
 /** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {

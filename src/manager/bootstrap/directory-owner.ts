@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { listRetired, POSITION } from '../../../storage/directory.js';
-import { tryReadOwner } from '../../shared/try-read.js';
-import { ConfigError } from '../shared/config.js';
+import { listRetired, POSITION } from '../../../storage/directory.ts';
+import { tryReadOwner } from '../../shared/try-read.ts';
+import { ConfigError } from '../shared/config.ts';
 
 const ROOT_UID = 0;
 

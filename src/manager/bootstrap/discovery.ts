@@ -1,8 +1,8 @@
-import { serverId } from '../../../raft/ids.js';
-import type { Transport } from '../../protocol/transport.js';
-import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
-import type { Members } from '../membership/known-managers.js';
-import { NO_INPUT } from '../shared/calls.js';
+import { serverId } from '../../../raft/ids.ts';
+import type { Transport } from '../../protocol/transport.ts';
+import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.ts';
+import type { Members } from '../membership/known-managers.ts';
+import { NO_INPUT } from '../shared/calls.ts';
 
 const SEARCH_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;

@@ -6,35 +6,35 @@
  */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
-import { createDirectory, JOINING, openFailed } from '../../../storage/directory.js';
-import { FORMAT_VERSION } from '../../../storage/keys.js';
-import { PeerStore } from '../../../storage/peer-book.js';
-import { readIdentity } from '../../../storage/read-identity.js';
-import { checkFormatVersion } from '../../../storage/recover.js';
-import { StorageError } from '../../../storage/storage.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import { shell } from '../../model/text/shell.js';
-import { isPermanent, QuorateError } from '../../protocol/errors.js';
-import type { Transport } from '../../protocol/transport.js';
-import { sleep, systemClock } from '../../shared/clock.js';
-import { ignoreInGit } from '../../shared/git-ignore.js';
-import { systemRandom } from '../../shared/random.js';
-import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
-import { findManager, parseAddressBook } from '../membership/address-book.js';
-import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.js';
-import { listenError } from '../shared/listen-error.js';
+import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.ts';
+import { createDirectory, JOINING, openFailed } from '../../../storage/directory.ts';
+import { FORMAT_VERSION } from '../../../storage/keys.ts';
+import { PeerStore } from '../../../storage/peer-book.ts';
+import { readIdentity } from '../../../storage/read-identity.ts';
+import { checkFormatVersion } from '../../../storage/recover.ts';
+import { StorageError } from '../../../storage/storage.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import { shell } from '../../model/text/shell.ts';
+import { isPermanent, QuorateError } from '../../protocol/errors.ts';
+import type { Transport } from '../../protocol/transport.ts';
+import { sleep, systemClock } from '../../shared/clock.ts';
+import { ignoreInGit } from '../../shared/git-ignore.ts';
+import { systemRandom } from '../../shared/random.ts';
+import { readSecret, removeSecret, writeSecret } from '../keys/secrets.ts';
+import { findManager, parseAddressBook } from '../membership/address-book.ts';
+import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.ts';
+import { listenError } from '../shared/listen-error.ts';
 import {
   type BootstrapIntent,
   Bootstrapper,
   type BootstrapperOptions,
   type ClusterIdentity,
-} from './bootstrapper.js';
-import { findFoundingProblem } from './decide.js';
-import { createJoinIntent } from './join-intent.js';
-import { requireKeyring } from './keyring.js';
-import { ClusterExistsError, findExistingMember } from './live-cluster.js';
-import { requireLocalDisk } from './local-disk.js';
+} from './bootstrapper.ts';
+import { findFoundingProblem } from './decide.ts';
+import { createJoinIntent } from './join-intent.ts';
+import { requireKeyring } from './keyring.ts';
+import { ClusterExistsError, findExistingMember } from './live-cluster.ts';
+import { requireLocalDisk } from './local-disk.ts';
 
 const RETRY_MS = 1000;
 
@@ -211,7 +211,7 @@ async function serveWhileWaiting(
   // alone has nobody to wait for.
   if (tls === true || isAlone === true) return () => Promise.resolve();
 
-  const { serveBootstrap } = await import('./bootstrap-server.js');
+  const { serveBootstrap } = await import('./bootstrap-server.ts');
   return serveBootstrap(bootstrapper, listen.api).catch((error: unknown) => {
     throw listenError(error, 'the API', listen.api, '--listen');
   });

@@ -2,14 +2,14 @@
  * `quorate init` creates the first credentials of a cluster before there is a log. They wait in the
  * data directory until the manager leads, and can commit them.
  */
-import type { CertificateAuthority, Token } from '../../model/access/credentials.js';
-import type { Command } from '../../model/command.js';
-import type { WallTime } from '../../model/time.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Random } from '../../shared/random.js';
-import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
-import { newToken } from '../keys/token.js';
-import type { Replica } from '../replica/replica.js';
+import type { CertificateAuthority, Token } from '../../model/access/credentials.ts';
+import type { Command } from '../../model/command.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { Random } from '../../shared/random.ts';
+import { readSecret, removeSecret, writeSecret } from '../keys/secrets.ts';
+import { newToken } from '../keys/token.ts';
+import type { Replica } from '../replica/replica.ts';
 
 const FIRST_TOKEN = 'first-token';
 const FIRST_RECOVERY_KEY = 'first-recovery-key';

@@ -1,13 +1,13 @@
 /** The checks and calls with which a new manager prepares to join a running cluster. */
 
-import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_PEER_VERSION, SKIPPING_ADVICE } from '../../model/versions.js';
-import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
-import type { Transport } from '../../protocol/transport.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import type { Random } from '../../shared/random.js';
-import { NO_INPUT } from '../shared/calls.js';
-import { type BootstrapIntent, createEmptyIntent } from './bootstrapper.js';
+import { isOlderRelease } from '../../model/util/compare-releases.ts';
+import { OLDEST_PEER_VERSION, SKIPPING_ADVICE } from '../../model/versions.ts';
+import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.ts';
+import type { Transport } from '../../protocol/transport.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import type { Random } from '../../shared/random.ts';
+import { NO_INPUT } from '../shared/calls.ts';
+import { type BootstrapIntent, createEmptyIntent } from './bootstrapper.ts';
 
 const CALL_OPTIONS = { timeoutMs: 5000 };
 /** Long enough for an election. */

@@ -6,28 +6,28 @@
  */
 
 import { chmodSync } from 'node:fs';
-import { SALVAGE_ADVICE } from '../../../storage/record.js';
-import { computeFingerprint } from '../../client/access/fetch-ca.js';
-import { createTrust } from '../../client/access/trust.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import type { WallTime } from '../../model/time.js';
-import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
-import type { CertificateBody } from '../../protocol/schemas/access.js';
-import { parseToken } from '../../protocol/token.js';
-import type { Unreachable } from '../../protocol/transport.js';
-import { atNextPeriod, type Clock, sleep, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Random } from '../../shared/random.js';
-import { createCa } from '../keys/certificates.js';
+import { SALVAGE_ADVICE } from '../../../storage/record.ts';
+import { computeFingerprint } from '../../client/access/fetch-ca.ts';
+import { createTrust } from '../../client/access/trust.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import type { WallTime } from '../../model/time.ts';
+import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.ts';
+import type { CertificateBody } from '../../protocol/schemas/access.ts';
+import { parseToken } from '../../protocol/token.ts';
+import type { Unreachable } from '../../protocol/transport.ts';
+import { atNextPeriod, type Clock, sleep, type Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { Random } from '../../shared/random.ts';
+import { createCa } from '../keys/certificates.ts';
 import {
   isKeyringDamaged,
   Keyring,
   type KeyringOptions,
   readKeyring,
   writeKeyring,
-} from '../keys/keyring.js';
-import type { Replica } from '../replica/replica.js';
-import { ConfigError, type ManagerConfig } from '../shared/config.js';
+} from '../keys/keyring.ts';
+import type { Replica } from '../replica/replica.ts';
+import { ConfigError, type ManagerConfig } from '../shared/config.ts';
 
 const REQUEST_TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;

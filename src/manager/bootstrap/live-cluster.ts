@@ -6,25 +6,25 @@
 import { readdir } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
-import type { Configuration } from '../../../raft/entry.js';
-import { majority } from '../../../raft/quorum.js';
-import { JOINING, KEYS } from '../../../storage/directory.js';
-import { probeCluster } from '../../client/access/fetch-ca.js';
-import { getSocketPath } from '../../client/transport/unix-socket.js';
-import { shell } from '../../model/text/shell.js';
-import { parseEndpoint } from '../../shared/endpoint.js';
-import type { Logger } from '../../shared/logger.js';
-import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
-import { parseAddressBook } from '../membership/address-book.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import { majority } from '../../../raft/quorum.ts';
+import { JOINING, KEYS } from '../../../storage/directory.ts';
+import { probeCluster } from '../../client/access/fetch-ca.ts';
+import { getSocketPath } from '../../client/transport/unix-socket.ts';
+import { shell } from '../../model/text/shell.ts';
+import { parseEndpoint } from '../../shared/endpoint.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { readSecret, removeSecret, writeSecret } from '../keys/secrets.ts';
+import { parseAddressBook } from '../membership/address-book.ts';
 import {
   ConfigError,
   type Endpoint,
   formatEndpoint,
   isAnyHost,
   type ManagerSettings,
-} from '../shared/config.js';
-import { ListenError } from '../shared/listen-error.js';
-import type { ExistingMember } from './bootstrapper.js';
+} from '../shared/config.ts';
+import { ListenError } from '../shared/listen-error.ts';
+import type { ExistingMember } from './bootstrapper.ts';
 
 const QUORUM_TIMEOUT_MS = 5000;
 const ADVERTISE_TIMEOUT_MS = 1000;

@@ -3,8 +3,8 @@
  * make a write durable. A network file system guarantees neither, so no manager is set up on one.
  */
 import { statfsSync } from 'node:fs';
-import { isLinux } from '../../../system/platform.js';
-import { ConfigError } from '../shared/config.js';
+import { isLinux } from '../../../system/platform.ts';
+import { ConfigError } from '../shared/config.ts';
 
 /** By their types in statfs(2). Linux has had three clients for SMB. */
 const NETWORK_FILE_SYSTEMS = new Map([

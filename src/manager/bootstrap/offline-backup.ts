@@ -1,10 +1,10 @@
-import { PeerStore } from '../../../storage/peer-book.js';
-import { systemClock } from '../../shared/clock.js';
-import { packageVersion } from '../../shared/package.js';
-import { packStorage } from '../backups/create.js';
-import { saveBackup } from '../backups/file.js';
-import { readUnapplied, replayLog } from './replay.js';
-import { openStopped } from './stopped-manager.js';
+import { PeerStore } from '../../../storage/peer-book.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { packageVersion } from '../../shared/package.ts';
+import { packStorage } from '../backups/create.ts';
+import { saveBackup } from '../backups/file.ts';
+import { readUnapplied, replayLog } from './replay.ts';
+import { openStopped } from './stopped-manager.ts';
 
 /**
  * Writes a backup of a stopped manager. The backup holds the stored state with the log applied, up

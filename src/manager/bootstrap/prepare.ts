@@ -14,17 +14,17 @@ import {
   PEERS,
   RETIRED,
   START,
-} from '../../../storage/directory.js';
-import { requireUnlocked } from '../../../storage/level-storage.js';
-import { readIdentity } from '../../../storage/read-identity.js';
-import { StorageError } from '../../../storage/storage.js';
-import { ignoreInGit } from '../../shared/git-ignore.js';
-import { type Random, randomString, systemRandom } from '../../shared/random.js';
-import { ConfigError } from '../shared/config.js';
-import { type BootstrapIntent, CLUSTER_ID_LENGTH, createEmptyIntent } from './bootstrapper.js';
-import { requireOwner, requireOwnerOfEmpty } from './directory-owner.js';
-import { readIntent, writeIntent } from './enter-cluster.js';
-import { requireLocalDisk } from './local-disk.js';
+} from '../../../storage/directory.ts';
+import { requireUnlocked } from '../../../storage/level-storage.ts';
+import { readIdentity } from '../../../storage/read-identity.ts';
+import { StorageError } from '../../../storage/storage.ts';
+import { ignoreInGit } from '../../shared/git-ignore.ts';
+import { type Random, randomString, systemRandom } from '../../shared/random.ts';
+import { ConfigError } from '../shared/config.ts';
+import { type BootstrapIntent, CLUSTER_ID_LENGTH, createEmptyIntent } from './bootstrapper.ts';
+import { requireOwner, requireOwnerOfEmpty } from './directory-owner.ts';
+import { readIntent, writeIntent } from './enter-cluster.ts';
+import { requireLocalDisk } from './local-disk.ts';
 
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({

@@ -5,17 +5,17 @@
  * removes them from the log (skip-bad-command.ts).
  */
 import { join } from 'node:path';
-import type { Entry } from '../../../raft/entry.js';
-import type { LogIndex } from '../../../raft/ids.js';
-import { RETIRED } from '../../../storage/directory.js';
-import { type DiskRejection, type Divergence, PeerStore } from '../../../storage/peer-book.js';
-import type { Storage } from '../../../storage/storage.js';
-import type { WallTime } from '../../model/time.js';
-import { formatTimeline } from '../../protocol/cluster-timeline.js';
-import type { Random } from '../../shared/random.js';
-import { hasJoined, type ManagerEntry } from '../membership/address-book.js';
-import { requireNoQuorum } from './live-cluster.js';
-import { type Replay, type ReplayFailure, readUnapplied, replayLog } from './replay.js';
+import type { Entry } from '../../../raft/entry.ts';
+import type { LogIndex } from '../../../raft/ids.ts';
+import { RETIRED } from '../../../storage/directory.ts';
+import { type DiskRejection, type Divergence, PeerStore } from '../../../storage/peer-book.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import type { WallTime } from '../../model/time.ts';
+import { formatTimeline } from '../../protocol/cluster-timeline.ts';
+import type { Random } from '../../shared/random.ts';
+import { hasJoined, type ManagerEntry } from '../membership/address-book.ts';
+import { requireNoQuorum } from './live-cluster.ts';
+import { type Replay, type ReplayFailure, readUnapplied, replayLog } from './replay.ts';
 import {
   type CommandRef,
   findEffects,
@@ -23,9 +23,9 @@ import {
   type RejectedCommand,
   type VoidEffects,
   voidCommands,
-} from './skip-bad-command.js';
-import { copyStopped, openStopped } from './stopped-manager.js';
-import { beginTimeline, createCheckpoint } from './timeline.js';
+} from './skip-bad-command.ts';
+import { copyStopped, openStopped } from './stopped-manager.ts';
+import { beginTimeline, createCheckpoint } from './timeline.ts';
 
 /** A summary of a surviving manager's disk, for the operator who decides on recovery. */
 export interface Survivor {

@@ -2,18 +2,18 @@
  * Applies the log of a stopped manager in memory, for a recovery or a salvage. If the replay fails,
  * it is repeated with parts of the log, to find the command that causes the failure.
  */
-import { decodeConfiguration } from '../../../raft/codec.js';
-import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
-import { type LogIndex, plus } from '../../../raft/ids.js';
-import type { StateChange, Storage } from '../../../storage/storage.js';
-import { takeChanges } from '../../cluster/state/dirty-set.js';
-import { type ClusterState, createState } from '../../cluster/state/state.js';
-import type { Command, CommandBatch, Outcome } from '../../model/command.js';
-import type { Epoch } from '../../model/ids.js';
-import { VERSIONS } from '../../model/versions.js';
-import { applyEntry, formatCommand, readBatch } from '../replica/apply-entry.js';
-import { requireSupportedVersion, restoreState } from '../replica/load-state.js';
-import { FatalError, toFatalError } from '../shared/fatal-error.js';
+import { decodeConfiguration } from '../../../raft/codec.ts';
+import type { Entry, SnapshotMeta } from '../../../raft/entry.ts';
+import { type LogIndex, plus } from '../../../raft/ids.ts';
+import type { StateChange, Storage } from '../../../storage/storage.ts';
+import { takeChanges } from '../../cluster/state/dirty-set.ts';
+import { type ClusterState, createState } from '../../cluster/state/state.ts';
+import type { Command, CommandBatch, Outcome } from '../../model/command.ts';
+import type { Epoch } from '../../model/ids.ts';
+import { VERSIONS } from '../../model/versions.ts';
+import { applyEntry, formatCommand, readBatch } from '../replica/apply-entry.ts';
+import { requireSupportedVersion, restoreState } from '../replica/load-state.ts';
+import { FatalError, toFatalError } from '../shared/fatal-error.ts';
 
 /** The manager's own `--event-retention` is not known here, so no event is deleted. */
 const KEEP_EVENTS = { ageMs: Number.POSITIVE_INFINITY, maxBytes: Number.POSITIVE_INFINITY };

@@ -5,10 +5,10 @@
  * member, pause the cluster, and declare all nodes lost.
  */
 import { v4 } from 'uuid';
-import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.js';
-import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { fillDirectory, type InitialState } from '../../../storage/fill-from-snapshot.js';
-import { PeerStore } from '../../../storage/peer-book.js';
+import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.ts';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.ts';
+import { fillDirectory, type InitialState } from '../../../storage/fill-from-snapshot.ts';
+import { PeerStore } from '../../../storage/peer-book.ts';
 import {
   ACCESS_KEY,
   decodeAccess,
@@ -19,18 +19,18 @@ import {
   META_KEY,
   RECORD_VERSION,
   UNFINISHED_RANGE,
-} from '../../cluster/codec/records.js';
-import { findEntityKind, NODE_OWNERS, NODES, SECRETS } from '../../cluster/state/entities.js';
-import type { CertificateAuthority } from '../../model/access/credentials.js';
-import type { Command } from '../../model/command.js';
-import { findValue } from '../../model/secret.js';
-import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model/tasks/attempts.js';
-import type { WallTime } from '../../model/time.js';
-import { getNewestVersion, VERSIONS } from '../../model/versions.js';
-import { formatTimeline } from '../../protocol/cluster-timeline.js';
-import { type Random, randomString, uuidBytes } from '../../shared/random.js';
-import type { Backup } from '../backups/file.js';
-import { BackupError, type BackupHeader } from '../backups/header.js';
+} from '../../cluster/codec/records.ts';
+import { findEntityKind, NODE_OWNERS, NODES, SECRETS } from '../../cluster/state/entities.ts';
+import type { CertificateAuthority } from '../../model/access/credentials.ts';
+import type { Command } from '../../model/command.ts';
+import { findValue } from '../../model/secret.ts';
+import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model/tasks/attempts.ts';
+import type { WallTime } from '../../model/time.ts';
+import { getNewestVersion, VERSIONS } from '../../model/versions.ts';
+import { formatTimeline } from '../../protocol/cluster-timeline.ts';
+import { type Random, randomString, uuidBytes } from '../../shared/random.ts';
+import type { Backup } from '../backups/file.ts';
+import { BackupError, type BackupHeader } from '../backups/header.ts';
 import {
   findCredentials,
   isChannelKey,
@@ -38,21 +38,21 @@ import {
   restoreChannel,
   type SecretValues,
   withCredentials,
-} from '../backups/secrets.js';
-import { isCaOf } from '../keys/certificates.js';
-import { readKeyring, writeKeyring } from '../keys/keyring.js';
-import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
+} from '../backups/secrets.ts';
+import { isCaOf } from '../keys/certificates.ts';
+import { readKeyring, writeKeyring } from '../keys/keyring.ts';
+import { decrypt, type EncryptedBox } from '../keys/recovery-key.ts';
 import {
   encodeAddressBook,
   type ManagerEntry,
   parseAddressBook,
-} from '../membership/address-book.js';
-import type { KnownBook } from '../membership/known-managers.js';
-import { createInitialCa } from './keyring.js';
-import { requireNoQuorum, writeOrigin } from './live-cluster.js';
-import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
-import { createTimelineEntries } from './timeline.js';
-import { encodeTimelineCounters } from './timeline-counters.js';
+} from '../membership/address-book.ts';
+import type { KnownBook } from '../membership/known-managers.ts';
+import { createInitialCa } from './keyring.ts';
+import { requireNoQuorum, writeOrigin } from './live-cluster.ts';
+import { ensureEmptyDirectory, retireDirectory } from './prepare.ts';
+import { createTimelineEntries } from './timeline.ts';
+import { encodeTimelineCounters } from './timeline-counters.ts';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_GAP = 1000;

@@ -5,11 +5,11 @@
  * replays the later log entries. If the revocation of a token may have been lost, it revokes all
  * tokens.
  */
-import { decodeConfiguration } from '../../../raft/codec.js';
-import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
-import { logIndex, NO_TERM } from '../../../raft/ids.js';
-import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import type { Remains } from '../../../storage/salvage.js';
+import { decodeConfiguration } from '../../../raft/codec.ts';
+import type { Entry, SnapshotMeta } from '../../../raft/entry.ts';
+import { logIndex, NO_TERM } from '../../../raft/ids.ts';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.ts';
+import type { Remains } from '../../../storage/salvage.ts';
 import {
   ACCESS_KEY,
   ALL_EVENTS_PREFIX,
@@ -19,30 +19,30 @@ import {
   encodeAccess,
   META_KEY,
   USER_EVENTS_PREFIX,
-} from '../../cluster/codec/records.js';
-import { raiseVersion } from '../../cluster/commands/cluster-version.js';
-import { decodeBatch, encodeBatch } from '../../cluster/commands/command-batch.js';
-import { listMissingSecrets } from '../../cluster/queries/services/secrets.js';
+} from '../../cluster/codec/records.ts';
+import { raiseVersion } from '../../cluster/commands/cluster-version.ts';
+import { decodeBatch, encodeBatch } from '../../cluster/commands/command-batch.ts';
+import { listMissingSecrets } from '../../cluster/queries/services/secrets.ts';
 import {
   encodeDefaultMeta,
   type Reconciliation,
   reconcile,
-} from '../../cluster/salvage/reconcile.js';
-import { Records } from '../../cluster/salvage/records.js';
-import { hasIncompleteTask } from '../../cluster/salvage/tasks.js';
-import { NODE_OWNERS } from '../../cluster/state/entities.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { CommandBatch } from '../../model/command.js';
-import { revision } from '../../model/ids.js';
-import { describeUnset } from '../../model/secret.js';
+} from '../../cluster/salvage/reconcile.ts';
+import { Records } from '../../cluster/salvage/records.ts';
+import { hasIncompleteTask } from '../../cluster/salvage/tasks.ts';
+import { NODE_OWNERS } from '../../cluster/state/entities.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { CommandBatch } from '../../model/command.ts';
+import { revision } from '../../model/ids.ts';
+import { describeUnset } from '../../model/secret.ts';
 import {
   type ClusterVersion,
   findRelease,
   OLDEST_DATA_VERSION,
   VERSIONS,
-} from '../../model/versions.js';
-import { parseAddressBook } from '../membership/address-book.js';
-import { replay, replayLog, type StoredState } from './replay.js';
+} from '../../model/versions.ts';
+import { parseAddressBook } from '../membership/address-book.ts';
+import { replay, replayLog, type StoredState } from './replay.ts';
 
 export interface SalvagedState extends Reconciliation {
   readonly records: Records;

@@ -5,28 +5,28 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { logIndex, term } from '../../../raft/ids.js';
-import { plainConfiguration } from '../../../raft/membership.js';
-import { DATABASE } from '../../../storage/directory.js';
-import { probeLock } from '../../../storage/level-storage.js';
-import { PeerStore } from '../../../storage/peer-book.js';
-import { type Remains, readRemains, toChunks } from '../../../storage/salvage.js';
+import { logIndex, term } from '../../../raft/ids.ts';
+import { plainConfiguration } from '../../../raft/membership.ts';
+import { DATABASE } from '../../../storage/directory.ts';
+import { probeLock } from '../../../storage/level-storage.ts';
+import { PeerStore } from '../../../storage/peer-book.ts';
+import { type Remains, readRemains, toChunks } from '../../../storage/salvage.ts';
 import {
   ACCESS_KEY,
   decodeAccess,
   encodeAccess,
   RECORD_VERSION,
-} from '../../cluster/codec/records.js';
-import type { CertificateAuthority } from '../../model/access/credentials.js';
-import { formatTimeline } from '../../protocol/cluster-timeline.js';
-import { packageVersion } from '../../shared/package.js';
-import { BACKUP_FORMAT, type BackupHeader } from '../backups/header.js';
-import { readKeyring } from '../keys/keyring.js';
-import { findManager, hasJoined, parseAddressBook } from '../membership/address-book.js';
-import { ConfigError } from '../shared/config.js';
-import { requireNoQuorum } from './live-cluster.js';
-import { type RestoreOptions, restore } from './restore.js';
-import { type SalvagedState, salvageState } from './salvage-state.js';
+} from '../../cluster/codec/records.ts';
+import type { CertificateAuthority } from '../../model/access/credentials.ts';
+import { formatTimeline } from '../../protocol/cluster-timeline.ts';
+import { packageVersion } from '../../shared/package.ts';
+import { BACKUP_FORMAT, type BackupHeader } from '../backups/header.ts';
+import { readKeyring } from '../keys/keyring.ts';
+import { findManager, hasJoined, parseAddressBook } from '../membership/address-book.ts';
+import { ConfigError } from '../shared/config.ts';
+import { requireNoQuorum } from './live-cluster.ts';
+import { type RestoreOptions, restore } from './restore.ts';
+import { type SalvagedState, salvageState } from './salvage-state.ts';
 
 /** What can be saved of a damaged data directory, for the operator who decides on it. */
 export interface SalvageReport extends Omit<SalvagedState, 'records' | 'state'> {

@@ -3,18 +3,18 @@
  * `quorate recover --void`, an operator replaces the command by a harmless note. Later commands may
  * have depended on the voided command, so this file also finds out what changes for them.
  */
-import type { Entry } from '../../../raft/entry.js';
-import type { LogIndex } from '../../../raft/ids.js';
-import type { Storage } from '../../../storage/storage.js';
-import { encodeBatch } from '../../cluster/commands/command-batch.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { Command, Outcome, ReportItem } from '../../model/command.js';
-import type { EventAction } from '../../model/event-types.js';
-import { NO_RESULT } from '../../model/task.js';
-import { describeCommand, readBatch } from '../replica/apply-entry.js';
-import { ConfigError } from '../shared/config.js';
-import { replay } from './replay.js';
-import { CONSOLE } from './timeline.js';
+import type { Entry } from '../../../raft/entry.ts';
+import type { LogIndex } from '../../../raft/ids.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import { encodeBatch } from '../../cluster/commands/command-batch.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { Command, Outcome, ReportItem } from '../../model/command.ts';
+import type { EventAction } from '../../model/event-types.ts';
+import { NO_RESULT } from '../../model/task.ts';
+import { describeCommand, readBatch } from '../replica/apply-entry.ts';
+import { ConfigError } from '../shared/config.ts';
+import { replay } from './replay.ts';
+import { CONSOLE } from './timeline.ts';
 
 /** A command in the log. `position` is its place in the entry, counted from 1. */
 export interface CommandRef {

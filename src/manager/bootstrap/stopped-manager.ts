@@ -1,18 +1,18 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Entry } from '../../../raft/entry.js';
-import type { WriteSeq } from '../../../raft/ids.js';
-import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { KEYS, PEERS, START } from '../../../storage/directory.js';
-import { fillDirectory } from '../../../storage/fill-from-snapshot.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { readIdentity } from '../../../storage/read-identity.js';
-import { SALVAGE_ADVICE } from '../../../storage/record.js';
-import type { Storage } from '../../../storage/storage.js';
-import { syncPath } from '../../../system/sync.js';
-import { ConfigError } from '../shared/config.js';
-import { requireOwner } from './directory-owner.js';
-import { inspectRecoverable, type RecoveryCheck } from './timeline.js';
+import type { Entry } from '../../../raft/entry.ts';
+import type { WriteSeq } from '../../../raft/ids.ts';
+import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.ts';
+import { KEYS, PEERS, START } from '../../../storage/directory.ts';
+import { fillDirectory } from '../../../storage/fill-from-snapshot.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import { readIdentity } from '../../../storage/read-identity.ts';
+import { SALVAGE_ADVICE } from '../../../storage/record.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import { syncPath } from '../../../system/sync.ts';
+import { ConfigError } from '../shared/config.ts';
+import { requireOwner } from './directory-owner.ts';
+import { inspectRecoverable, type RecoveryCheck } from './timeline.ts';
 
 /**
  * Opens the data directory of a stopped manager that has the whole state. The caller must close the

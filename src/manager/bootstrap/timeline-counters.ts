@@ -22,10 +22,10 @@
  * Reasons: docs/decisions/cluster.md#epochs-in-a-new-timeline.
  */
 
-import { encodeMeta, type Meta } from '../../cluster/codec/records.js';
-import { TIMELINE_GAP } from '../../cluster/commands/table.js';
-import { epoch, session } from '../../model/ids.js';
-import type { WallTime } from '../../model/time.js';
+import { encodeMeta, type Meta } from '../../cluster/codec/records.ts';
+import { TIMELINE_GAP } from '../../cluster/commands/table.ts';
+import { epoch, session } from '../../model/ids.ts';
+import type { WallTime } from '../../model/time.ts';
 
 const FIRST_DATE_MS = Date.UTC(2026, 0, 1);
 /** A later date would soon give epochs of 16 digits, which some programs round. */

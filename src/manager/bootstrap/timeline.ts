@@ -2,8 +2,8 @@
  * A *timeline* is a period of the cluster's life. A recovery or restore begins a new timeline, so
  * that managers which return from the old timeline cannot mix their logs with the new log.
  */
-import { encodeConfiguration } from '../../../raft/codec.js';
-import type { Configuration, Entry } from '../../../raft/entry.js';
+import { encodeConfiguration } from '../../../raft/codec.ts';
+import type { Configuration, Entry } from '../../../raft/entry.ts';
 import {
   type LogIndex,
   plus,
@@ -11,25 +11,25 @@ import {
   type Term,
   term,
   type WriteSeq,
-} from '../../../raft/ids.js';
-import { plainConfiguration } from '../../../raft/membership.js';
-import type { Storage } from '../../../storage/storage.js';
-import { META_KEY } from '../../cluster/codec/records.js';
-import { encodeBatch } from '../../cluster/commands/command-batch.js';
-import type { Command } from '../../model/command.js';
-import type { WallTime } from '../../model/time.js';
-import type { Timeline } from '../../protocol/cluster-timeline.js';
-import { type Random, randomString } from '../../shared/random.js';
+} from '../../../raft/ids.ts';
+import { plainConfiguration } from '../../../raft/membership.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import { META_KEY } from '../../cluster/codec/records.ts';
+import { encodeBatch } from '../../cluster/commands/command-batch.ts';
+import type { Command } from '../../model/command.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { Timeline } from '../../protocol/cluster-timeline.ts';
+import { type Random, randomString } from '../../shared/random.ts';
 import {
   type AddressBook,
   encodeAddressBook,
   findManager,
   type ManagerEntry,
   parseAddressBook,
-} from '../membership/address-book.js';
-import type { KnownBook } from '../membership/known-managers.js';
-import type { Replay } from './replay.js';
-import { encodeTimelineCounters } from './timeline-counters.js';
+} from '../membership/address-book.ts';
+import type { KnownBook } from '../membership/known-managers.ts';
+import type { Replay } from './replay.ts';
+import { encodeTimelineCounters } from './timeline-counters.ts';
 
 /** The membership on a recoverable disk, or an `error` that completes "the disk ...". */
 export type RecoveryCheck =

@@ -1,5 +1,5 @@
 import type { X509Certificate } from 'node:crypto';
-import type { Clock } from '../../shared/clock.js';
+import type { Clock } from '../../shared/clock.ts';
 
 /** Whether this OpenSSL error code means that a certificate has expired or is not valid yet. */
 export const isTimeError = (code: string): boolean =>

@@ -44,13 +44,13 @@ import {
   Validity,
   Version,
 } from '@peculiar/asn1-x509';
-import type { CertificateAuthority } from '../../model/access/credentials.js';
-import type { WallTime } from '../../model/time.js';
+import type { CertificateAuthority } from '../../model/access/credentials.ts';
+import type { WallTime } from '../../model/time.ts';
 import {
   type CertificateSubject,
   formatCertificateSubject,
-} from '../../protocol/certificate-subject.js';
-import type { Random } from '../../shared/random.js';
+} from '../../protocol/certificate-subject.ts';
+import type { Random } from '../../shared/random.ts';
 
 const DAY_MS = 86_400_000;
 /** Certificates are valid from a day ago, so that machines whose clocks are behind accept them. */

@@ -1,8 +1,8 @@
-import type { Token } from '../../model/access/credentials.js';
-import { formatToken, type ParsedToken, parseToken } from '../../protocol/token.js';
-import type { Random } from '../../shared/random.js';
-import { readSecret, writeSecret } from './secrets.js';
-import { newToken } from './token.js';
+import type { Token } from '../../model/access/credentials.ts';
+import { formatToken, type ParsedToken, parseToken } from '../../protocol/token.ts';
+import type { Random } from '../../shared/random.ts';
+import { readSecret, writeSecret } from './secrets.ts';
+import { newToken } from './token.ts';
 
 /** An admin token valid only on this manager, for anyone who can read its files. */
 export interface ConsoleKey {

@@ -5,7 +5,7 @@
  * that all managers already have. A cluster without tokens trusts everybody, and uses no proofs.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto';
-import type { ClusterState } from '../../cluster/state/state.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
 
 type Attempt = { readonly taskId: string; readonly epoch: number };
 

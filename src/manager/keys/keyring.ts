@@ -1,17 +1,17 @@
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/access/trust.js';
-import type { CertificateAuthority } from '../../model/access/credentials.js';
+import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/access/trust.ts';
+import type { CertificateAuthority } from '../../model/access/credentials.ts';
 import {
   type CertificateSubject,
   parseCertificateSubject,
-} from '../../protocol/certificate-subject.js';
-import type { CertificateResponse } from '../../protocol/schemas/access.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Random } from '../../shared/random.js';
-import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.js';
-import { isSecretDamaged, readSecret, writeSecret } from './secrets.js';
+} from '../../protocol/certificate-subject.ts';
+import type { CertificateResponse } from '../../protocol/schemas/access.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { Random } from '../../shared/random.ts';
+import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.ts';
+import { isSecretDamaged, readSecret, writeSecret } from './secrets.ts';
 
 /** The contents of the file `keys/ring`. */
 export interface StoredKeyring {

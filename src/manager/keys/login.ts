@@ -1,7 +1,7 @@
 /** A login is the credential that a browser holds in place of the token with which it signed in. */
-import { SECRET_LENGTH } from '../../protocol/token.js';
-import { type Random, randomString } from '../../shared/random.js';
-import { hashSecret } from './token.js';
+import { SECRET_LENGTH } from '../../protocol/token.ts';
+import { type Random, randomString } from '../../shared/random.ts';
+import { hashSecret } from './token.ts';
 
 /** `credential` is `TOKEN_ID.SECRET`, for the browser. The cluster stores only `hash`. */
 export function newLogin(

@@ -4,8 +4,8 @@
  * cluster's certificate authorities (CAs) sign the timeline.
  */
 import { sign, verify } from 'node:crypto';
-import type { CertificateAuthority } from '../../model/access/credentials.js';
-import type { ClusterRef } from '../../protocol/cluster-timeline.js';
+import type { CertificateAuthority } from '../../model/access/credentials.ts';
+import type { ClusterRef } from '../../protocol/cluster-timeline.ts';
 
 const MAX_SIGNATURES = 8;
 

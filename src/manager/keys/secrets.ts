@@ -8,8 +8,8 @@ import {
   readChecksummed,
   removeChecksummed,
   writeChecksummed,
-} from '../../../storage/checksummed-file.js';
-import { KEYS } from '../../../storage/directory.js';
+} from '../../../storage/checksummed-file.ts';
+import { KEYS } from '../../../storage/directory.ts';
 
 /** Only the manager's user may read the `keys` folder of a data directory. */
 const OWNER_ONLY = 0o600;

@@ -1,9 +1,9 @@
 /** Creates and checks API tokens. The cluster stores only the hash of their secrets. */
 import { createHash, timingSafeEqual } from 'node:crypto';
-import { clusterDigest } from '../../client/access/fetch-ca.js';
-import type { Token } from '../../model/access/credentials.js';
-import { formatToken, type ParsedToken, SECRET_LENGTH } from '../../protocol/token.js';
-import { type Random, randomString } from '../../shared/random.js';
+import { clusterDigest } from '../../client/access/fetch-ca.ts';
+import type { Token } from '../../model/access/credentials.ts';
+import { formatToken, type ParsedToken, SECRET_LENGTH } from '../../protocol/token.ts';
+import { type Random, randomString } from '../../shared/random.ts';
 
 const ID_LENGTH = 8;
 

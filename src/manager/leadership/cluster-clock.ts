@@ -20,11 +20,11 @@
  * Reasons: docs/decisions/cluster.md#two-clocks.
  */
 
-import type { Command } from '../../model/command.js';
-import type { ClockSegment } from '../../model/dates.js';
-import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
-import type { Clock } from '../../shared/clock.js';
-import { MAX_CLOCK_SKEW_MS } from './wall-clocks.js';
+import type { Command } from '../../model/command.ts';
+import type { ClockSegment } from '../../model/dates.ts';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { MAX_CLOCK_SKEW_MS } from './wall-clocks.ts';
 
 /** The maximum rate at which the cluster time is adjusted towards the date: 3.6 s in an hour. */
 const SLEW = 0.001;

@@ -1,9 +1,9 @@
-import type { ClusterEvent } from '../../cluster/state/state.js';
-import { OutcomeCounts } from '../../metrics/counts.js';
-import { Histogram, TASK_BUCKETS } from '../../metrics/histogram.js';
-import { MAX_HANDLERS } from '../../metrics/named-series.js';
-import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
-import type { Preemptor } from '../../model/tasks/preemption.js';
+import type { ClusterEvent } from '../../cluster/state/state.ts';
+import { OutcomeCounts } from '../../metrics/counts.ts';
+import { Histogram, TASK_BUCKETS } from '../../metrics/histogram.ts';
+import { MAX_HANDLERS } from '../../metrics/named-series.ts';
+import { SKIP_REASONS, type SkipReason } from '../../model/schedule.ts';
+import type { Preemptor } from '../../model/tasks/preemption.ts';
 
 type Finished = Extract<ClusterEvent, { type: 'finished' }>;
 

@@ -1,8 +1,8 @@
-import type { ServerId } from '../../../raft/ids.js';
-import { majority } from '../../../raft/quorum.js';
-import type { MonotonicTime } from '../../model/time.js';
-import type { MachineStatus } from '../peers/transport.js';
-import type { ClusterFlags } from '../shared/cluster-flags.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import { majority } from '../../../raft/quorum.ts';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { MachineStatus } from '../peers/transport.ts';
+import type { ClusterFlags } from '../shared/cluster-flags.ts';
 import {
   compareLevels,
   type DiskLevel,
@@ -10,8 +10,8 @@ import {
   getDiskLevel,
   isAtLeast,
   safeWriteRate,
-} from '../shared/disk-space.js';
-import { WallClocks } from './wall-clocks.js';
+} from '../shared/disk-space.ts';
+import { WallClocks } from './wall-clocks.ts';
 
 /** A manager that has not reported for this long counts as down. */
 export const REPORT_TTL_MS = 3000;

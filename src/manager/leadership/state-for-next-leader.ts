@@ -1,6 +1,6 @@
-import type { Session } from '../../model/ids.js';
-import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import type { HandoffState } from '../peers/transport.js';
+import type { Session } from '../../model/ids.ts';
+import type { ClusterTime, MonotonicTime } from '../../model/time.ts';
+import type { HandoffState } from '../peers/transport.ts';
 
 const NONE: ReadonlySet<Session> = new Set();
 /** A gap between leaders that is longer than this is an outage, not an ordinary failover. */

@@ -1,5 +1,5 @@
-import type { ServerId } from '../../../raft/ids.js';
-import type { MonotonicTime, WallTime } from '../../model/time.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { MonotonicTime, WallTime } from '../../model/time.ts';
 
 /** The maximum difference between clocks that agree on the date. */
 export const MAX_CLOCK_SKEW_MS = 2000;

@@ -8,9 +8,9 @@
  * promotion.
  */
 
-import type { Configuration } from '../../../raft/entry.js';
-import { type ServerId, serverId } from '../../../raft/ids.js';
-import type { Timeline } from '../../protocol/cluster-timeline.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import { type ServerId, serverId } from '../../../raft/ids.ts';
+import type { Timeline } from '../../protocol/cluster-timeline.ts';
 
 /**
  * The address book of the managers. It is part of the Raft configuration, so it changes through the

@@ -6,8 +6,8 @@
  * An election needs a majority in which every manager reaches every other. It is not enough that
  * one manager reaches a majority, because a manager with a longer log will not vote for it.
  */
-import type { ServerId } from '../../../raft/ids.js';
-import { type AddressBook, findManager } from './address-book.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import { type AddressBook, findManager } from './address-book.ts';
 
 /** The ends of the connections between two managers. */
 export type Link = readonly [ServerId, ServerId];

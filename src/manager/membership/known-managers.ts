@@ -1,13 +1,13 @@
-import type { Configuration } from '../../../raft/entry.js';
-import type { LogIndex, ServerId } from '../../../raft/ids.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import type { LogIndex, ServerId } from '../../../raft/ids.ts';
 import {
   type AddressBook,
   canFollow,
   findManager,
   type ManagerEntry,
   parseAddressBook,
-} from './address-book.js';
-import { KnownVersions } from './versions.js';
+} from './address-book.ts';
+import { KnownVersions } from './versions.ts';
 
 /** A committed address book as JSON, and the log index of its configuration. */
 export interface KnownBook {

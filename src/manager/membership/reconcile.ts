@@ -1,6 +1,6 @@
-import type { Configuration, TargetMembership } from '../../../raft/entry.js';
-import type { ServerId } from '../../../raft/ids.js';
-import { matchesTarget } from '../../../raft/membership.js';
+import type { Configuration, TargetMembership } from '../../../raft/entry.ts';
+import type { ServerId } from '../../../raft/ids.ts';
+import { matchesTarget } from '../../../raft/membership.ts';
 import {
   type AddressBook,
   encodeAddressBook,
@@ -8,7 +8,7 @@ import {
   isReplacement,
   listPromoted,
   parseAddressBook,
-} from './address-book.js';
+} from './address-book.ts';
 
 /** More voters only make every write slower. */
 export const MAX_VOTERS = 5;

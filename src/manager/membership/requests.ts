@@ -8,11 +8,11 @@
  * each manager. During a change, `next` is the membership that the change aims at, and `outgoing`
  * has the old voters while Raft needs a majority of both sets.
  */
-import type { Configuration, TargetMembership } from '../../../raft/entry.js';
-import { type ServerId, serverId } from '../../../raft/ids.js';
-import { majority } from '../../../raft/quorum.js';
-import { shell } from '../../model/text/shell.js';
-import type { ErrorCode } from '../../protocol/errors.js';
+import type { Configuration, TargetMembership } from '../../../raft/entry.ts';
+import { type ServerId, serverId } from '../../../raft/ids.ts';
+import { majority } from '../../../raft/quorum.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ErrorCode } from '../../protocol/errors.ts';
 import {
   type AddressBook,
   findManager,
@@ -22,15 +22,15 @@ import {
   listPromoted,
   type ManagerEntry,
   parseAddressBook,
-} from './address-book.js';
+} from './address-book.ts';
 import {
   type Connectivity,
   canHaveLeader,
   formatBrokenLinks,
   listBrokenLinks,
-} from './connectivity.js';
-import type { Addresses } from './known-managers.js';
-import { MAX_VOTERS, type Reachability, toTarget } from './reconcile.js';
+} from './connectivity.ts';
+import type { Addresses } from './known-managers.ts';
+import { MAX_VOTERS, type Reachability, toTarget } from './reconcile.ts';
 
 /** A pure function from the newest configuration to a target membership, or a rejection. */
 export type MemberChangeRequest<Health = PeerHealth> = (

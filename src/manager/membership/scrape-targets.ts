@@ -1,6 +1,6 @@
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { Node } from '../../model/node.js';
-import { hasJoined, type ManagerEntry } from './address-book.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { Node } from '../../model/node.ts';
+import { hasJoined, type ManagerEntry } from './address-book.ts';
 
 /** A manager or worker that Prometheus should scrape. */
 export interface ScrapeTarget {

@@ -1,5 +1,5 @@
-import type { ServerId } from '../../../raft/ids.js';
-import type { VersionReport } from '../../cluster/commands/cluster-version.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { VersionReport } from '../../cluster/commands/cluster-version.ts';
 import {
   type ClusterVersion,
   getNewestVersion,
@@ -8,8 +8,8 @@ import {
   UNSET_VERSION,
   VERSIONS,
   type Versions,
-} from '../../model/versions.js';
-import { hasJoined, type ManagerEntry } from './address-book.js';
+} from '../../model/versions.ts';
+import { hasJoined, type ManagerEntry } from './address-book.ts';
 
 export interface ManagerVersion extends VersionReport {
   readonly name: string;

@@ -1,11 +1,11 @@
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import { type DetailedAlert, isSentByDefault } from '../../model/alert.js';
-import { computeDetailedAlerts } from '../alerts/alerts.js';
-import { computeQuorumAlerts } from '../alerts/managers.js';
-import type { AlertSources } from '../alerts/sources.js';
-import type { Notifier } from '../notify/notifier.js';
-import { getLastingSubject } from '../notify/problems.js';
-import type { Replica } from '../replica/replica.js';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import { type DetailedAlert, isSentByDefault } from '../../model/alert.ts';
+import { computeDetailedAlerts } from '../alerts/alerts.ts';
+import { computeQuorumAlerts } from '../alerts/managers.ts';
+import type { AlertSources } from '../alerts/sources.ts';
+import type { Notifier } from '../notify/notifier.ts';
+import { getLastingSubject } from '../notify/problems.ts';
+import type { Replica } from '../replica/replica.ts';
 
 const MAX_SUBJECTS_PER_CODE = 20;
 

@@ -1,8 +1,8 @@
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { BackupStore } from '../../model/backups/store.js';
-import type { AlertSources } from '../alerts/sources.js';
-import { getLargest } from '../shared/cluster-flags.js';
-import { toSamples } from './samples.js';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import type { BackupStore } from '../../model/backups/store.ts';
+import type { AlertSources } from '../alerts/sources.ts';
+import { getLargest } from '../shared/cluster-flags.ts';
+import { toSamples } from './samples.ts';
 
 /**
  * Adds the outcomes of automatic backups. The samples for the store have the label `destination`,

@@ -1,10 +1,10 @@
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { Clock } from '../../shared/clock.js';
-import { MAX_NAMED_PREEMPTORS } from '../leadership/leader-counts.js';
-import { listScrapeTargets } from '../membership/scrape-targets.js';
-import type { Replica } from '../replica/replica.js';
-import { listHandlers, listKnownQueues } from './queues.js';
-import { lacksState, toSamples } from './samples.js';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { MAX_NAMED_PREEMPTORS } from '../leadership/leader-counts.ts';
+import { listScrapeTargets } from '../membership/scrape-targets.ts';
+import type { Replica } from '../replica/replica.ts';
+import { listHandlers, listKnownQueues } from './queues.ts';
+import { lacksState, toSamples } from './samples.ts';
 
 /**
  * Adds the work of leaders. Each manager counts its own work, so queries must sum over all

@@ -1,10 +1,10 @@
 import { X509Certificate } from 'node:crypto';
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { Replies } from '../api/http/replies.js';
-import type { HttpStats } from '../api/http/server.js';
-import type { TcpTransport } from '../peers/peers.js';
-import type { Replica } from '../replica/replica.js';
-import { toSamples } from './samples.js';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import type { Replies } from '../api/http/replies.ts';
+import type { HttpStats } from '../api/http/server.ts';
+import type { TcpTransport } from '../peers/peers.ts';
+import type { Replica } from '../replica/replica.ts';
+import { toSamples } from './samples.ts';
 
 /** Adds the connections and messages between managers. */
 export function addPeerMetrics(

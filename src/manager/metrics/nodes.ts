@@ -1,7 +1,7 @@
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { DiskUsage, NodeUsage } from '../../model/nodes/usage.js';
-import type { Replica } from '../replica/replica.js';
-import { oncePerScrape } from './samples.js';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import type { DiskUsage, NodeUsage } from '../../model/nodes/usage.ts';
+import type { Replica } from '../replica/replica.ts';
+import { oncePerScrape } from './samples.ts';
 
 /** Each node has about ten series. */
 const MAX_NODES = 1000;

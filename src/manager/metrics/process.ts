@@ -1,8 +1,8 @@
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { Clock } from '../../shared/clock.js';
-import { WORK_CLASSES } from '../overload/work-queue.js';
-import type { Replica } from '../replica/replica.js';
-import { toSamples } from './samples.js';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { WORK_CLASSES } from '../overload/work-queue.ts';
+import type { Replica } from '../replica/replica.ts';
+import { toSamples } from './samples.ts';
 
 /** Adds the signs of an overloaded process, and the offset of this machine's clock. */
 export function addProcessMetrics(

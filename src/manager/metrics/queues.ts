@@ -1,13 +1,13 @@
-import { countDemands } from '../../cluster/queries/queues/demand.js';
-import { collectQueueNames, listQueueNames } from '../../cluster/queries/queues/queues.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import { MAX_QUEUES, QUEUE_SETTINGS } from '../../model/queue.js';
-import { handlerOf } from '../../model/task.js';
-import type { QueueView } from '../../protocol/schemas/queues.js';
-import { MAX_QUEUE_LABELS } from '../leadership/leader-counts.js';
-import type { Replica } from '../replica/replica.js';
-import { oncePerScrape } from './samples.js';
+import { countDemands } from '../../cluster/queries/queues/demand.ts';
+import { collectQueueNames, listQueueNames } from '../../cluster/queries/queues/queues.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import { MAX_QUEUES, QUEUE_SETTINGS } from '../../model/queue.ts';
+import { handlerOf } from '../../model/task.ts';
+import type { QueueView } from '../../protocol/schemas/queues.ts';
+import { MAX_QUEUE_LABELS } from '../leadership/leader-counts.ts';
+import type { Replica } from '../replica/replica.ts';
+import { oncePerScrape } from './samples.ts';
 
 /**
  * The label that all queues beyond MAX_QUEUE_LABELS share, except in `queue_demand_tasks`. The name

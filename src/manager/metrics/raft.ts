@@ -1,8 +1,8 @@
-import { NO_SERVER } from '../../../raft/ids.js';
-import type { MetricsPage } from '../../metrics/page.js';
-import type { Replica } from '../replica/replica.js';
-import { getFailureTolerance } from '../summaries/failure-tolerance.js';
-import { toSamples } from './samples.js';
+import { NO_SERVER } from '../../../raft/ids.ts';
+import type { MetricsPage } from '../../metrics/page.ts';
+import type { Replica } from '../replica/replica.ts';
+import { getFailureTolerance } from '../summaries/failure-tolerance.ts';
+import { toSamples } from './samples.ts';
 
 /** Adds this manager's role in Raft, the indexes of its log, and its elections. */
 export function addRaftMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {

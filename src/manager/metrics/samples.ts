@@ -1,6 +1,6 @@
-import { NO_SERVER } from '../../../raft/ids.js';
-import type { Sample } from '../../metrics/page.js';
-import type { Replica } from '../replica/replica.js';
+import { NO_SERVER } from '../../../raft/ids.ts';
+import type { Sample } from '../../metrics/page.ts';
+import type { Replica } from '../replica/replica.ts';
 
 /** Turns `{ sent: 3, failed: 1 }` into two samples that differ in the given label. */
 export const toSamples = (label: string, values: { readonly [name: string]: number }): Sample[] =>

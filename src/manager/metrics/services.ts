@@ -1,11 +1,11 @@
-import { findVolumeProblem } from '../../cluster/queries/volumes.js';
-import type { MetricsPage, Sample } from '../../metrics/page.js';
-import { EVERYTHING } from '../../model/access/scope.js';
-import type { ServiceSummary } from '../../protocol/schemas/services.js';
-import type { Replica } from '../replica/replica.js';
-import { toSummary } from '../services/views.js';
-import { summarizeVolumeBackups } from '../summaries/backups.js';
-import { oncePerScrape } from './samples.js';
+import { findVolumeProblem } from '../../cluster/queries/volumes.ts';
+import type { MetricsPage, Sample } from '../../metrics/page.ts';
+import { EVERYTHING } from '../../model/access/scope.ts';
+import type { ServiceSummary } from '../../protocol/schemas/services.ts';
+import type { Replica } from '../replica/replica.ts';
+import { toSummary } from '../services/views.ts';
+import { summarizeVolumeBackups } from '../summaries/backups.ts';
+import { oncePerScrape } from './samples.ts';
 
 /**
  * Adds the metrics by service. Only the leader exports them, like those of queues. A service has at

@@ -3,14 +3,14 @@
  * do that while this manager's copy of the state may be outdated or wrong (`lacksState`).
  */
 
-import { findSlowedNodes } from '../../cluster/queries/nodes/failing-nodes.js';
-import { longestWaitSinceMs } from '../../cluster/state/queues/start-order.js';
-import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.js';
-import type { MetricsPage } from '../../metrics/page.js';
-import { getStateLimit } from '../../model/settings.js';
-import { isStoppedOnPurpose } from '../membership/scrape-targets.js';
-import type { Replica } from '../replica/replica.js';
-import { lacksState, toSamples } from './samples.js';
+import { findSlowedNodes } from '../../cluster/queries/nodes/failing-nodes.ts';
+import { longestWaitSinceMs } from '../../cluster/state/queues/start-order.ts';
+import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.ts';
+import type { MetricsPage } from '../../metrics/page.ts';
+import { getStateLimit } from '../../model/settings.ts';
+import { isStoppedOnPurpose } from '../membership/scrape-targets.ts';
+import type { Replica } from '../replica/replica.ts';
+import { lacksState, toSamples } from './samples.ts';
 
 /** Adds the totals of tasks, which every manager reads from its own copy of the state. */
 export function addTaskTotals({ gauge }: MetricsPage, replica: Replica): void {

@@ -1,6 +1,6 @@
-import type { MetricsPage } from '../../metrics/page.js';
-import type { Replica } from '../replica/replica.js';
-import type { DiskWatch } from '../shared/disk-watch.js';
+import type { MetricsPage } from '../../metrics/page.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { DiskWatch } from '../shared/disk-watch.ts';
 
 /** Adds the writes to the data directory, and the space that is left there. */
 export function addStorageMetrics(

@@ -1,6 +1,6 @@
-import type { AlertSources } from '../alerts/sources.js';
-import type { CourierContext } from './delivery.js';
-import type { Message, MessageItem } from './message.js';
+import type { AlertSources } from '../alerts/sources.ts';
+import type { CourierContext } from './delivery.ts';
+import type { Message, MessageItem } from './message.ts';
 
 /** What the parts of the notifier share. */
 export interface NotifierContext extends CourierContext {

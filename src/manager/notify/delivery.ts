@@ -3,12 +3,12 @@ import type {
   ChannelSettings,
   ChannelTarget,
   Delivery,
-} from '../../model/channel.js';
-import type { MonotonicTime, WallTime } from '../../model/time.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { OutgoingRequest } from './formats.js';
-import type { Response, Send } from './send.js';
+} from '../../model/channel.ts';
+import type { MonotonicTime, WallTime } from '../../model/time.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { OutgoingRequest } from './formats.ts';
+import type { Response, Send } from './send.ts';
 
 /** This is below the time for which a follower waits for the leader's answer to `channels test`. */
 const TIMEOUT_MS = 8000;

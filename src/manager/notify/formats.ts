@@ -4,10 +4,10 @@
  * lines inside a code block, where they interpret no markup and no mentions.
  */
 import { createHash } from 'node:crypto';
-import { type ChannelFormat, type ChannelSettings, FIRST_INCIDENT } from '../../model/channel.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { WallTime } from '../../model/time.js';
-import type { Message, MessageItem } from './message.js';
+import { type ChannelFormat, type ChannelSettings, FIRST_INCIDENT } from '../../model/channel.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { Message, MessageItem } from './message.ts';
 
 export interface OutgoingRequest {
   readonly method: 'GET' | 'POST';

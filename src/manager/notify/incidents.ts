@@ -7,9 +7,9 @@
  * must open a second incident. A problem never moves to another incident, and all warnings share
  * one incident.
  */
-import { FIRST_INCIDENT, type Problem } from '../../model/channel.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import { getAnnounced, type Report, toProblemKey } from './problems.js';
+import { FIRST_INCIDENT, type Problem } from '../../model/channel.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { getAnnounced, type Report, toProblemKey } from './problems.ts';
 
 /**
  * Problems that begin within this time probably have one cause. The slowest direct effect of a

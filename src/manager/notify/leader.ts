@@ -4,22 +4,22 @@
  * leader does not repeat it. A heartbeat channel gets a request every minute instead, so that an
  * external monitor notices when the cluster is down.
  */
-import type { ClusterState } from '../../cluster/state/state.js';
-import { ALERT_KINDS } from '../../model/alert-kinds.js';
-import type { Channel, ChannelTarget, Delivery, Problem } from '../../model/channel.js';
-import { toWallTime } from '../../model/dates.js';
-import { nodeId } from '../../model/ids.js';
-import { isRollingOut } from '../../model/service.js';
-import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { computeDetailedAlerts } from '../alerts/alerts.js';
-import { listSuitableNodes } from '../alerts/service-causes.js';
-import type { Leadership } from '../leadership/leadership.js';
-import { createMessage, isMuted, type NotifierContext } from './context.js';
-import { Courier } from './delivery.js';
-import { formatRequest, HEARTBEAT } from './formats.js';
-import { createTestItem, type MessageItem, toItem } from './message.js';
-import { Outbox, summarizeProblems } from './outbox.js';
-import { listReports, type Observation, type Report, toProblemKey } from './problems.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { ALERT_KINDS } from '../../model/alert-kinds.ts';
+import type { Channel, ChannelTarget, Delivery, Problem } from '../../model/channel.ts';
+import { toWallTime } from '../../model/dates.ts';
+import { nodeId } from '../../model/ids.ts';
+import { isRollingOut } from '../../model/service.ts';
+import type { ClusterTime, MonotonicTime } from '../../model/time.ts';
+import { computeDetailedAlerts } from '../alerts/alerts.ts';
+import { listSuitableNodes } from '../alerts/service-causes.ts';
+import type { Leadership } from '../leadership/leadership.ts';
+import { createMessage, isMuted, type NotifierContext } from './context.ts';
+import { Courier } from './delivery.ts';
+import { formatRequest, HEARTBEAT } from './formats.ts';
+import { createTestItem, type MessageItem, toItem } from './message.ts';
+import { Outbox, summarizeProblems } from './outbox.ts';
+import { listReports, type Observation, type Report, toProblemKey } from './problems.ts';
 
 /**
  * A new leader says nothing for this long, because workers and managers are still reconnecting. A

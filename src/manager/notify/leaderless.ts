@@ -1,13 +1,13 @@
 import { join } from 'node:path';
-import { NO_SERVER } from '../../../raft/ids.js';
-import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
-import { createAlert } from '../../model/alert.js';
-import type { Channel, ChannelTarget, Problem } from '../../model/channel.js';
-import { createMessage, isMuted, type NotifierContext } from './context.js';
-import { Courier } from './delivery.js';
-import { hasTarget } from './leader.js';
-import { toItem } from './message.js';
-import { Outbox, summarizeProblems } from './outbox.js';
+import { NO_SERVER } from '../../../raft/ids.ts';
+import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.ts';
+import { createAlert } from '../../model/alert.ts';
+import type { Channel, ChannelTarget, Problem } from '../../model/channel.ts';
+import { createMessage, isMuted, type NotifierContext } from './context.ts';
+import { Courier } from './delivery.ts';
+import { hasTarget } from './leader.ts';
+import { toItem } from './message.ts';
+import { Outbox, summarizeProblems } from './outbox.ts';
 
 /** The key is the name and the revision of a channel. The times in these problems are dates. */
 export type Notices = Readonly<Record<string, readonly Problem[]>>;

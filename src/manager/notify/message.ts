@@ -1,16 +1,16 @@
 /* What a message says, before it is put into the format of a receiver. */
 
-import { type Alert, getRunbookPath } from '../../model/alert.js';
-import { ALERT_KINDS } from '../../model/alert-kinds.js';
-import { shell } from '../../model/text/shell.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
+import { type Alert, getRunbookPath } from '../../model/alert.ts';
+import { ALERT_KINDS } from '../../model/alert-kinds.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ClusterTime, WallTime } from '../../model/time.ts';
 import {
   getAnnounced,
   getLastingSubject,
   type News,
   OVERFLOW_KEY,
   type Report,
-} from './problems.js';
+} from './problems.ts';
 
 export interface Message {
   readonly clusterId: string;

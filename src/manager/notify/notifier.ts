@@ -1,9 +1,9 @@
-import type { Channel, ChannelTarget, Delivery } from '../../model/channel.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import { atNextPeriod, type Timer } from '../../shared/clock.js';
-import type { NotifierContext } from './context.js';
-import { LeaderNotifier } from './leader.js';
-import { LeaderlessNotifier, type NoticeStore } from './leaderless.js';
+import type { Channel, ChannelTarget, Delivery } from '../../model/channel.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { atNextPeriod, type Timer } from '../../shared/clock.ts';
+import type { NotifierContext } from './context.ts';
+import { LeaderNotifier } from './leader.ts';
+import { LeaderlessNotifier, type NoticeStore } from './leaderless.ts';
 
 const TICK_MS = 5000;
 

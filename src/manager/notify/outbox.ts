@@ -1,9 +1,9 @@
-import { acceptsAlert, type Channel, type Problem } from '../../model/channel.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Courier } from './delivery.js';
-import { formatRequest } from './formats.js';
-import { assignIncidents, selectOneIncident } from './incidents.js';
-import type { Message } from './message.js';
+import { acceptsAlert, type Channel, type Problem } from '../../model/channel.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { Courier } from './delivery.ts';
+import { formatRequest } from './formats.ts';
+import { assignIncidents, selectOneIncident } from './incidents.ts';
+import type { Message } from './message.ts';
 import {
   adaptKeys,
   listReports,
@@ -11,7 +11,7 @@ import {
   type Observation,
   type Report,
   updateProblems,
-} from './problems.js';
+} from './problems.ts';
 
 /**
  * A message waits this long, so that a lost node and the services on that node share one message.

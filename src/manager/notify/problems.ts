@@ -22,10 +22,10 @@
  *   announced   What the receiver was last told, and when. Null before the first message.
  *   down        The *downtime*, in which its subject does not work at all, if there is one.
  */
-import { type Alert, type DetailedAlert, withoutFacts } from '../../model/alert.js';
-import { ALERT_KINDS } from '../../model/alert-kinds.js';
-import type { Downtime, Problem } from '../../model/channel.js';
-import type { ClusterTime } from '../../model/time.js';
+import { type Alert, type DetailedAlert, withoutFacts } from '../../model/alert.ts';
+import { ALERT_KINDS } from '../../model/alert-kinds.ts';
+import type { Downtime, Problem } from '../../model/channel.ts';
+import type { ClusterTime } from '../../model/time.ts';
 
 const MINUTE_MS = 60_000;
 const LASTING_MS = MINUTE_MS;

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http';
-import type { ChannelTarget } from '../../model/channel.js';
-import type { OutgoingRequest } from './formats.js';
+import type { ChannelTarget } from '../../model/channel.ts';
+import type { OutgoingRequest } from './formats.ts';
 
 export interface Response {
   readonly status: number;

@@ -1,5 +1,5 @@
 import Denque from 'denque';
-import type { Clock } from '../../shared/clock.js';
+import type { Clock } from '../../shared/clock.ts';
 
 /** Admits one caller per event loop iteration, in order, so bursts do not delay Raft heartbeats. */
 export class OnePerPass {

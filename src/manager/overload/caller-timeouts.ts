@@ -15,15 +15,15 @@
 
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
-import type { MonotonicTime } from '../../model/time.js';
-import { FORWARDED_HEADER, PATIENCE_HEADER, TIMEOUT_HEADER } from '../../protocol/routes.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import { FORWARDED_HEADER, PATIENCE_HEADER, TIMEOUT_HEADER } from '../../protocol/routes.ts';
 import {
   MAX_DELAY_MS,
   MAX_LONG_DELAY_MS,
   MAX_VERY_LONG_DELAY_MS,
   PATIENCES,
   type Patience,
-} from './work-lane.js';
+} from './work-lane.ts';
 
 /**
  * A caller's timeout counts as long if, after the longest wait in the queue, it still leaves a

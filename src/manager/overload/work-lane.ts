@@ -30,8 +30,8 @@
  */
 
 import Denque from 'denque';
-import type { MonotonicTime } from '../../model/time.js';
-import type { QuorateError } from '../../protocol/errors.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { QuorateError } from '../../protocol/errors.ts';
 
 export const PATIENCES = ['short', 'newcomer', 'eager', 'long', 'veryLong', 'insistent'] as const;
 export type Patience = (typeof PATIENCES)[number];

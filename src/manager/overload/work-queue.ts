@@ -31,10 +31,10 @@
  * Reasons: docs/decisions/cluster.md#overload.
  */
 
-import type { MonotonicTime } from '../../model/time.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { SkipBudget } from './accept-limit.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { SkipBudget } from './accept-limit.ts';
 import {
   type Job,
   Lane,
@@ -42,7 +42,7 @@ import {
   MAX_LONG_DELAY_MS,
   type Patience,
   type TimeShare,
-} from './work-lane.js';
+} from './work-lane.ts';
 
 /** The most important class comes first. */
 export const WORK_CLASSES = ['control', 'worker', 'request', 'submit'] as const;

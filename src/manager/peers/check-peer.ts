@@ -1,9 +1,9 @@
-import type { ServerId } from '../../../raft/ids.js';
-import { compareTimelines, formatTimeline } from '../../protocol/cluster-timeline.js';
-import { parseAddressBook, wasRemoved } from '../membership/address-book.js';
-import type { Members } from '../membership/known-managers.js';
-import type { Handshake, RejectionCode } from './handshake.js';
-import type { PeerContext } from './peer-context.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import { compareTimelines, formatTimeline } from '../../protocol/cluster-timeline.ts';
+import { parseAddressBook, wasRemoved } from '../membership/address-book.ts';
+import type { Members } from '../membership/known-managers.ts';
+import type { Handshake, RejectionCode } from './handshake.ts';
+import type { PeerContext } from './peer-context.ts';
 
 /** What this manager knows when it checks a peer. */
 export type CheckContext = Pick<

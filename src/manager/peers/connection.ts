@@ -7,7 +7,7 @@ import {
   MAX_FRAME_BYTES,
   MAX_HANDSHAKE_BYTES,
   PREAMBLE,
-} from './frames.js';
+} from './frames.ts';
 
 export interface PeerConnectionEvents {
   frame(type: FrameType, payload: Uint8Array): void;

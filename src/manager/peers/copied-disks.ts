@@ -16,8 +16,8 @@
  * taken during the latest run. See docs/decisions/cluster.md#which-rollbacks-nobody-can-detect.
  */
 
-import type { ServerId } from '../../../raft/ids.js';
-import type { BootRecord } from '../../../storage/peer-book.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { BootRecord } from '../../../storage/peer-book.ts';
 
 export type { BootRecord };
 

@@ -1,13 +1,13 @@
 import { connect, isIP, type Socket } from 'node:net';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
-import type { ServerId } from '../../../raft/ids.js';
-import type { Timer } from '../../shared/clock.js';
-import { parseEndpoint } from '../../shared/endpoint.js';
-import { hostNames } from '../../shared/host-names.js';
-import { type Endpoint, formatEndpoint } from '../shared/config.js';
-import { checkPeer } from './check-peer.js';
-import { PeerConnection } from './connection.js';
-import type { FrameFault, FrameType } from './frames.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { Timer } from '../../shared/clock.ts';
+import { parseEndpoint } from '../../shared/endpoint.ts';
+import { hostNames } from '../../shared/host-names.ts';
+import { type Endpoint, formatEndpoint } from '../shared/config.ts';
+import { checkPeer } from './check-peer.ts';
+import { PeerConnection } from './connection.ts';
+import type { FrameFault, FrameType } from './frames.ts';
 import {
   type ConnectionPurpose,
   decodeRejection,
@@ -16,9 +16,9 @@ import {
   type Handshake,
   type Hello,
   isFatal,
-} from './handshake.js';
-import type { PeerContext } from './peer-context.js';
-import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.js';
+} from './handshake.ts';
+import type { PeerContext } from './peer-context.ts';
+import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.ts';
 
 export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */

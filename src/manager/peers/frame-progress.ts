@@ -1,4 +1,4 @@
-import type { MonotonicTime } from '../../model/time.js';
+import type { MonotonicTime } from '../../model/time.ts';
 
 const REPORT_INTERVAL_MS = 50;
 /**

@@ -2,13 +2,13 @@
  * Encodes and decodes what managers tell each other outside of the log, as JSON. The types are
  * described in transport.ts. An optional field that is invalid is left out.
  */
-import type { ServerId, Term } from '../../../raft/ids.js';
-import type { Session } from '../../model/ids.js';
-import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
-import type { ClusterFlags } from '../shared/cluster-flags.js';
-import type { DiskSpace } from '../shared/disk-space.js';
-import { decodeJson, encodeJson, isCount } from './handshake.js';
-import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './transport.js';
+import type { ServerId, Term } from '../../../raft/ids.ts';
+import type { Session } from '../../model/ids.ts';
+import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.ts';
+import type { ClusterFlags } from '../shared/cluster-flags.ts';
+import type { DiskSpace } from '../shared/disk-space.ts';
+import { decodeJson, encodeJson, isCount } from './handshake.ts';
+import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './transport.ts';
 
 export const encodeWorkerHeartbeats = (heartbeats: readonly WorkerHeartbeat[]): Uint8Array =>
   encodeJson({ heartbeats });

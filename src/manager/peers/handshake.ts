@@ -4,12 +4,12 @@
  * trusted yet, so every field is checked by a function such as `asName`, which returns null for an
  * invalid value.
  */
-import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
-import { isId } from '../../model/ids.js';
-import { tryParseObject } from '../../shared/try-read.js';
-import type { Addresses, KnownBook } from '../membership/known-managers.js';
-import { type BootRecord, MAX_EARLIER_BOOTS, type SeenBoots } from './copied-disks.js';
-import { MAX_HANDSHAKE_BYTES } from './frames.js';
+import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.ts';
+import { isId } from '../../model/ids.ts';
+import { tryParseObject } from '../../shared/try-read.ts';
+import type { Addresses, KnownBook } from '../membership/known-managers.ts';
+import { type BootRecord, MAX_EARLIER_BOOTS, type SeenBoots } from './copied-disks.ts';
+import { MAX_HANDSHAKE_BYTES } from './frames.ts';
 
 /** A connection is for Raft messages in one direction, or for one snapshot. */
 export type ConnectionPurpose = 'messages' | 'snapshot';

@@ -1,15 +1,15 @@
-import type { ServerId } from '../../../raft/ids.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Random } from '../../shared/random.js';
-import type { Members } from '../membership/known-managers.js';
-import type { LocalUsers } from '../shared/local-users.js';
-import type { LimitedLog } from '../shared/log-limit.js';
-import type { PeerConnection } from './connection.js';
-import type { BootCounters } from './copied-disks.js';
-import type { FatalCode, Handshake } from './handshake.js';
-import type { PeerKeys } from './tls.js';
-import type { TransportEvents } from './transport.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { Random } from '../../shared/random.ts';
+import type { Members } from '../membership/known-managers.ts';
+import type { LocalUsers } from '../shared/local-users.ts';
+import type { LimitedLog } from '../shared/log-limit.ts';
+import type { PeerConnection } from './connection.ts';
+import type { BootCounters } from './copied-disks.ts';
+import type { FatalCode, Handshake } from './handshake.ts';
+import type { PeerKeys } from './tls.ts';
+import type { TransportEvents } from './transport.ts';
 
 /** Counters for metrics. */
 export const createPeerStats = () => ({

@@ -1,14 +1,14 @@
-import { encodeMessage } from '../../../raft/codec.js';
-import type { ServerId } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import type { Timer } from '../../shared/clock.js';
-import { jitter } from '../../shared/random.js';
-import { LimitedLog } from '../shared/log-limit.js';
-import type { PeerConnection } from './connection.js';
-import { type DialFailure, dial } from './dial.js';
-import type { FrameType } from './frames.js';
-import { encodeBoots } from './handshake.js';
-import type { PeerContext } from './peer-context.js';
+import { encodeMessage } from '../../../raft/codec.ts';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { Timer } from '../../shared/clock.ts';
+import { jitter } from '../../shared/random.ts';
+import { LimitedLog } from '../shared/log-limit.ts';
+import type { PeerConnection } from './connection.ts';
+import { type DialFailure, dial } from './dial.ts';
+import type { FrameType } from './frames.ts';
+import { encodeBoots } from './handshake.ts';
+import type { PeerContext } from './peer-context.ts';
 
 /** A shorter outage, such as a restart of the peer, gets no warning. */
 const WARN_AFTER_MS = 5000;

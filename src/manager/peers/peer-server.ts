@@ -15,26 +15,26 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
-import { decodeMessage } from '../../../raft/codec.js';
-import type { ServerId } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import type { Timer } from '../../shared/clock.js';
-import type { Endpoint } from '../shared/config.js';
-import { checkPeer, type Rejection, recordBoots } from './check-peer.js';
-import { PeerConnection } from './connection.js';
-import { FrameProgress } from './frame-progress.js';
-import type { FrameFault, FrameType } from './frames.js';
-import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.js';
+import { decodeMessage } from '../../../raft/codec.ts';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { Timer } from '../../shared/clock.ts';
+import type { Endpoint } from '../shared/config.ts';
+import { checkPeer, type Rejection, recordBoots } from './check-peer.ts';
+import { PeerConnection } from './connection.ts';
+import { FrameProgress } from './frame-progress.ts';
+import type { FrameFault, FrameType } from './frames.ts';
+import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.ts';
 import {
   decodeBoots,
   decodeHello,
   encodeJson,
   type Hello,
   type RejectionCode,
-} from './handshake.js';
-import type { PeerContext } from './peer-context.js';
-import { SnapshotReceiver } from './snapshot-receiver.js';
-import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.js';
+} from './handshake.ts';
+import type { PeerContext } from './peer-context.ts';
+import { SnapshotReceiver } from './snapshot-receiver.ts';
+import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.ts';
 
 /** One accepted connection. */
 interface Incoming {

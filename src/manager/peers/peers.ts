@@ -3,33 +3,33 @@
  * book, and receives through one `PeerServer`.
  */
 
-import type { ServerId, Term } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import type { SnapshotReader } from '../../../storage/storage.js';
-import { getNewestVersion } from '../../model/versions.js';
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
-import { atNextPeriod, type Clock, systemClock, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { type Random, systemRandom } from '../../shared/random.js';
-import { wasRemoved } from '../membership/address-book.js';
-import type { Members } from '../membership/known-managers.js';
-import type { Endpoint } from '../shared/config.js';
-import { LimitedLog } from '../shared/log-limit.js';
-import { BootCounters, type BootStore } from './copied-disks.js';
-import { encodeWorkerHeartbeats } from './handoff.js';
-import { encodeJson, type FatalCode, type Handshake } from './handshake.js';
+import type { ServerId, Term } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { SnapshotReader } from '../../../storage/storage.ts';
+import { getNewestVersion } from '../../model/versions.ts';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.ts';
+import { atNextPeriod, type Clock, systemClock, type Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { type Random, systemRandom } from '../../shared/random.ts';
+import { wasRemoved } from '../membership/address-book.ts';
+import type { Members } from '../membership/known-managers.ts';
+import type { Endpoint } from '../shared/config.ts';
+import { LimitedLog } from '../shared/log-limit.ts';
+import { BootCounters, type BootStore } from './copied-disks.ts';
+import { encodeWorkerHeartbeats } from './handoff.ts';
+import { encodeJson, type FatalCode, type Handshake } from './handshake.ts';
 import {
   createPeerStats,
   DEFAULT_PEER_LIMITS,
   type PeerContext,
   type PeerLimits,
   type PeerStats,
-} from './peer-context.js';
-import { PeerLink } from './peer-link.js';
-import { PeerServer } from './peer-server.js';
-import { sendSnapshotTo } from './snapshot-stream.js';
-import type { PeerKeys } from './tls.js';
-import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.js';
+} from './peer-context.ts';
+import { PeerLink } from './peer-link.ts';
+import { PeerServer } from './peer-server.ts';
+import { sendSnapshotTo } from './snapshot-stream.ts';
+import type { PeerKeys } from './tls.ts';
+import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.ts';
 
 export interface TcpTransportOptions
   extends Pick<Handshake, 'clusterId' | 'serverId' | 'name' | 'start' | 'addresses'> {

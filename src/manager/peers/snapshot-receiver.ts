@@ -1,12 +1,12 @@
-import { decodeMessage } from '../../../raft/codec.js';
-import type { ServerId } from '../../../raft/ids.js';
-import type { InstallSnapshot } from '../../../raft/message.js';
-import type { Timer } from '../../shared/clock.js';
-import type { PeerConnection } from './connection.js';
-import type { FrameType } from './frames.js';
-import { decodeJson, encodeJson } from './handshake.js';
-import type { PeerContext } from './peer-context.js';
-import type { IncomingChunks } from './transport.js';
+import { decodeMessage } from '../../../raft/codec.ts';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { InstallSnapshot } from '../../../raft/message.ts';
+import type { Timer } from '../../shared/clock.ts';
+import type { PeerConnection } from './connection.ts';
+import type { FrameType } from './frames.ts';
+import { decodeJson, encodeJson } from './handshake.ts';
+import type { PeerContext } from './peer-context.ts';
+import type { IncomingChunks } from './transport.ts';
 
 /**
  * Receives one snapshot over a connection that was accepted for it (snapshot-stream.ts describes

@@ -11,15 +11,15 @@
  *
  * The receiver may send its result at any time, for example to decline. That ends the stream.
  */
-import { encodeMessage } from '../../../raft/codec.js';
-import type { ServerId, Term } from '../../../raft/ids.js';
-import type { InstallSnapshot } from '../../../raft/message.js';
-import type { SnapshotReader } from '../../../storage/storage.js';
-import type { PeerConnection } from './connection.js';
-import { dial } from './dial.js';
-import type { FrameType } from './frames.js';
-import { decodeJson, encodeJson, isCount } from './handshake.js';
-import type { PeerContext } from './peer-context.js';
+import { encodeMessage } from '../../../raft/codec.ts';
+import type { ServerId, Term } from '../../../raft/ids.ts';
+import type { InstallSnapshot } from '../../../raft/message.ts';
+import type { SnapshotReader } from '../../../storage/storage.ts';
+import type { PeerConnection } from './connection.ts';
+import { dial } from './dial.ts';
+import type { FrameType } from './frames.ts';
+import { decodeJson, encodeJson, isCount } from './handshake.ts';
+import type { PeerContext } from './peer-context.ts';
 
 /** Chunks are numbered from 0. A stream that does not resume continues with this chunk. */
 const SECOND_CHUNK = 1;

@@ -2,10 +2,10 @@ import type { TLSSocket } from 'node:tls';
 import {
   type CertificateSubject,
   parseCertificateSubject,
-} from '../../protocol/certificate-subject.js';
-import type { Clock } from '../../shared/clock.js';
-import { formatValidityError, isTimeError } from '../keys/certificate-time.js';
-import type { RejectionCode } from './handshake.js';
+} from '../../protocol/certificate-subject.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { formatValidityError, isTimeError } from '../keys/certificate-time.ts';
+import type { RejectionCode } from './handshake.ts';
 
 /** Certificates for mutual TLS on the peer port. Servers and clients use the same ones. */
 export interface PeerKeys {

@@ -1,12 +1,12 @@
-import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { ServerId, Term } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import type { SnapshotReader } from '../../../storage/storage.js';
-import type { Session } from '../../model/ids.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
-import type { ClusterFlags } from '../shared/cluster-flags.js';
-import type { DiskSpace } from '../shared/disk-space.js';
+import type { SnapshotMeta } from '../../../raft/entry.ts';
+import type { ServerId, Term } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { SnapshotReader } from '../../../storage/storage.ts';
+import type { Session } from '../../model/ids.ts';
+import type { ClusterTime, WallTime } from '../../model/time.ts';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.ts';
+import type { ClusterFlags } from '../shared/cluster-flags.ts';
+import type { DiskSpace } from '../shared/disk-space.ts';
 
 /** The chunks of a snapshot from the leader. */
 export interface IncomingChunks extends AsyncIterable<Uint8Array> {

@@ -8,7 +8,7 @@
  * - Once the collected entries are due, they stay due until all of them are applied. A backlog is
  *   therefore applied as fast as without the delay.
  */
-import type { Entry } from '../../../raft/entry.js';
+import type { Entry } from '../../../raft/entry.ts';
 
 /** More than this is applied at once, so that the work at a tick takes only a few milliseconds. */
 const MAX_DELAYED_BYTES = 32 << 10;

@@ -1,14 +1,14 @@
 /** Decodes and applies one log entry, with errors that tell an operator which command failed. */
-import type { Entry } from '../../../raft/entry.js';
-import type { LogIndex } from '../../../raft/ids.js';
-import { applyBatch } from '../../cluster/commands/apply.js';
-import { decodeBatch } from '../../cluster/commands/command-batch.js';
-import { getRule } from '../../cluster/commands/table.js';
-import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.js';
-import type { Command, CommandBatch } from '../../model/command.js';
-import { revision } from '../../model/ids.js';
-import { toFatalError } from '../shared/fatal-error.js';
-import { asTooOld } from '../shared/too-old-error.js';
+import type { Entry } from '../../../raft/entry.ts';
+import type { LogIndex } from '../../../raft/ids.ts';
+import { applyBatch } from '../../cluster/commands/apply.ts';
+import { decodeBatch } from '../../cluster/commands/command-batch.ts';
+import { getRule } from '../../cluster/commands/table.ts';
+import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.ts';
+import type { Command, CommandBatch } from '../../model/command.ts';
+import { revision } from '../../model/ids.ts';
+import { toFatalError } from '../shared/fatal-error.ts';
+import { asTooOld } from '../shared/too-old-error.ts';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {

@@ -1,6 +1,6 @@
-import type { ServerId } from '../../../raft/ids.js';
-import { majority } from '../../../raft/quorum.js';
-import type { StateDigest } from '../peers/transport.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import { majority } from '../../../raft/quorum.ts';
+import type { StateDigest } from '../peers/transport.ts';
 
 /** What the digests of one revision show. */
 export interface Verdict {

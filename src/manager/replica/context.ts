@@ -1,19 +1,19 @@
-import type { RaftEvent, StepResult } from '../../../raft/event.js';
-import type { ServerId } from '../../../raft/ids.js';
-import type { Raft } from '../../../raft/index.js';
-import type { InstallSnapshot } from '../../../raft/message.js';
-import type { Divergence } from '../../../storage/peer-book.js';
-import type { Storage } from '../../../storage/storage.js';
-import type { TextReader } from '../../cluster/state/tasks/inputs-on-disk.js';
-import type { Command, Outcome } from '../../model/command.js';
-import type { PayloadReader } from '../../model/tasks/payload.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { ManagerEntry } from '../membership/address-book.js';
-import type { Members } from '../membership/known-managers.js';
-import type { PeerTransport } from '../peers/transport.js';
-import type { ManagerConfig } from '../shared/config.js';
-import type { TickerHost } from './ticker.js';
+import type { RaftEvent, StepResult } from '../../../raft/event.ts';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { Raft } from '../../../raft/index.ts';
+import type { InstallSnapshot } from '../../../raft/message.ts';
+import type { Divergence } from '../../../storage/peer-book.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import type { TextReader } from '../../cluster/state/tasks/inputs-on-disk.ts';
+import type { Command, Outcome } from '../../model/command.ts';
+import type { PayloadReader } from '../../model/tasks/payload.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { ManagerEntry } from '../membership/address-book.ts';
+import type { Members } from '../membership/known-managers.ts';
+import type { PeerTransport } from '../peers/transport.ts';
+import type { ManagerConfig } from '../shared/config.ts';
+import type { TickerHost } from './ticker.ts';
 
 /** What a replica is given to work with. */
 export interface ReplicaPorts {

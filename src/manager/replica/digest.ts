@@ -1,11 +1,11 @@
 import { createHash, hash } from 'node:crypto';
-import type { LocalSnapshot } from '../../../storage/storage.js';
-import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
-import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/comparable-records.js';
-import { readLogical } from '../../cluster/state/entities.js';
-import { UNSET_VERSION } from '../../model/versions.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import type { StateDigest } from '../peers/transport.js';
+import type { LocalSnapshot } from '../../../storage/storage.ts';
+import { decodeMeta, META_KEY } from '../../cluster/codec/records.ts';
+import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/comparable-records.ts';
+import { readLogical } from '../../cluster/state/entities.ts';
+import { UNSET_VERSION } from '../../model/versions.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import type { StateDigest } from '../peers/transport.ts';
 
 /** After this much work, hashing pauses. */
 const SLICE_MS = 4;

@@ -1,7 +1,7 @@
 /** The errors with which a replica rejects a request that has had no effect. */
-import type { Divergence } from '../../../storage/peer-book.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { ManagerEntry } from '../membership/address-book.js';
+import type { Divergence } from '../../../storage/peer-book.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { ManagerEntry } from '../membership/address-book.ts';
 
 /** How long a client should wait before it sends the request again. */
 export const NO_LEADER_RETRY_MS = 200;

@@ -1,9 +1,9 @@
-import type { WriteRequest } from '../../../raft/effects.js';
-import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { WriteSeq } from '../../../raft/ids.js';
-import type { StateChange, Storage } from '../../../storage/storage.js';
-import { Histogram } from '../../metrics/histogram.js';
-import type { Clock } from '../../shared/clock.js';
+import type { WriteRequest } from '../../../raft/effects.ts';
+import type { SnapshotMeta } from '../../../raft/entry.ts';
+import type { WriteSeq } from '../../../raft/ids.ts';
+import type { StateChange, Storage } from '../../../storage/storage.ts';
+import { Histogram } from '../../metrics/histogram.ts';
+import type { Clock } from '../../shared/clock.ts';
 
 /** Changed records of the state, and the log position of the state that contains them. */
 export interface StateWrite {

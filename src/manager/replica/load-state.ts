@@ -1,12 +1,12 @@
 /** Loads the stored state into memory, at the start and after a snapshot was installed. */
-import type { Storage } from '../../../storage/storage.js';
-import { FINISHED_RANGE } from '../../cluster/codec/records.js';
-import { RESTORE_RANGES, StateRestorer } from '../../cluster/state/restore.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { FinishedTasks, RecordLookup } from '../../cluster/state/tasks/finished.js';
-import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
-import { formatTooOld } from '../membership/versions.js';
-import { asTooOld, TooOldError } from '../shared/too-old-error.js';
+import type { Storage } from '../../../storage/storage.ts';
+import { FINISHED_RANGE } from '../../cluster/codec/records.ts';
+import { RESTORE_RANGES, StateRestorer } from '../../cluster/state/restore.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { FinishedTasks, RecordLookup } from '../../cluster/state/tasks/finished.ts';
+import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.ts';
+import { formatTooOld } from '../membership/versions.ts';
+import { asTooOld, TooOldError } from '../shared/too-old-error.ts';
 
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;

@@ -1,7 +1,7 @@
 import Denque from 'denque';
-import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
-import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { RecoveredState } from '../../../storage/storage.js';
+import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.ts';
+import type { LogIndex, Term } from '../../../raft/ids.ts';
+import type { RecoveredState } from '../../../storage/storage.ts';
 
 /** The part of the log that earlier processes have applied. */
 export type AppliedLog = Pick<RecoveredState, 'base' | 'configurations' | 'logSizes'>;

@@ -1,19 +1,19 @@
-import type { ServerId } from '../../../raft/ids.js';
-import type { MonotonicTime, WallTime } from '../../model/time.js';
-import { Machines, REPORT_TTL_MS } from '../leadership/manager-reports.js';
-import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
-import { type Connectivity, type Link, listBrokenLinks } from '../membership/connectivity.js';
-import type { DigestReport, MachineStatus } from '../peers/transport.js';
-import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { MonotonicTime, WallTime } from '../../model/time.ts';
+import { Machines, REPORT_TTL_MS } from '../leadership/manager-reports.ts';
+import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.ts';
+import { type Connectivity, type Link, listBrokenLinks } from '../membership/connectivity.ts';
+import type { DigestReport, MachineStatus } from '../peers/transport.ts';
+import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.ts';
 import {
   type DiskLevel,
   type DiskSpace,
   getDiskLevel,
   isAtLeast,
   safeWriteRate,
-} from '../shared/disk-space.js';
-import { ProxyPolls } from '../shared/proxy-polls.js';
-import type { PartsContext } from './context.js';
+} from '../shared/disk-space.ts';
+import { ProxyPolls } from '../shared/proxy-polls.ts';
+import type { PartsContext } from './context.ts';
 
 const BROADCAST_MS = 1000;
 

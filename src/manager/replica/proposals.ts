@@ -11,12 +11,12 @@
  * are then told that the outcome is unknown.
  */
 import Denque from 'denque';
-import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { Command, CommandBatch, Outcome } from '../../model/command.js';
-import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import { MAX_BATCH_BYTES } from '../shared/pack-reads.js';
-import { NO_LEADER_RETRY_MS } from './errors.js';
+import type { LogIndex, Term } from '../../../raft/ids.ts';
+import type { Command, CommandBatch, Outcome } from '../../model/command.ts';
+import type { ClusterTime, MonotonicTime } from '../../model/time.ts';
+import { type ErrorCode, QuorateError } from '../../protocol/errors.ts';
+import { MAX_BATCH_BYTES } from '../shared/pack-reads.ts';
+import { NO_LEADER_RETRY_MS } from './errors.ts';
 
 /** One call of propose(). Its commands are always in the same batch. */
 interface Proposal {

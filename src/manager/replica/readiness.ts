@@ -1,10 +1,10 @@
-import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import { listBrokenLinks } from '../membership/connectivity.js';
-import type { ProbedHealth } from '../membership/requests.js';
-import { getDiskLevel, isAtLeast } from '../shared/disk-space.js';
-import { formatDivergence } from './errors.js';
-import type { Replica } from './replica.js';
+import { NO_SERVER, type ServerId } from '../../../raft/ids.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import { listBrokenLinks } from '../membership/connectivity.ts';
+import type { ProbedHealth } from '../membership/requests.ts';
+import { getDiskLevel, isAtLeast } from '../shared/disk-space.ts';
+import { formatDivergence } from './errors.ts';
+import type { Replica } from './replica.ts';
 
 /**
  * Tests whether managers are fit to be part of a quorum. An open connection and a short lag do not

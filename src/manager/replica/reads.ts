@@ -1,7 +1,7 @@
-import type { LogIndex } from '../../../raft/ids.js';
-import type { MonotonicTime } from '../../model/time.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { NO_LEADER_RETRY_MS } from './errors.js';
+import type { LogIndex } from '../../../raft/ids.ts';
+import type { MonotonicTime } from '../../model/time.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { NO_LEADER_RETRY_MS } from './errors.ts';
 
 interface Reader {
   readonly deadline: MonotonicTime;

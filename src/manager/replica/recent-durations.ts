@@ -1,5 +1,5 @@
-import type { MonotonicTime } from '../../model/time.js';
-import type { Clock } from '../../shared/clock.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { Clock } from '../../shared/clock.ts';
 
 const WINDOW_MS = 5000;
 

@@ -1,5 +1,5 @@
-import type { Raft } from '../../../raft/index.js';
-import type { Logger } from '../../shared/logger.js';
+import type { Raft } from '../../../raft/index.ts';
+import type { Logger } from '../../shared/logger.ts';
 
 const REPAIRING =
   'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';

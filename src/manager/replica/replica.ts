@@ -33,39 +33,39 @@
  * wiring.ts creates the parts of the loop. The core's side of the contract is in raft/README.md.
  */
 
-import type { Effects } from '../../../raft/effects.js';
-import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { RaftEvent, StepResult } from '../../../raft/event.js';
-import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
-import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.js';
-import type { InstallSnapshot } from '../../../raft/message.js';
-import type { Divergence } from '../../../storage/peer-book.js';
-import { type Storage, StorageError } from '../../../storage/storage.js';
-import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
-import { hasTexts, readTexts, type TextReader } from '../../cluster/state/tasks/inputs-on-disk.js';
-import { readPayload } from '../../cluster/state/tasks/payloads.js';
-import type { Command, Outcome } from '../../model/command.js';
-import type { PayloadReader } from '../../model/tasks/payload.js';
-import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
-import type { QuorateError } from '../../protocol/errors.js';
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import type { Leadership } from '../leadership/leadership.js';
-import type { ManagerEntry } from '../membership/address-book.js';
-import type { Members } from '../membership/known-managers.js';
-import { SLICE_MS, type WorkClass } from '../overload/work-queue.js';
-import type { ManagerConfig } from '../shared/config.js';
-import type { QueueRecorder } from '../shared/queues/recorder.js';
+import type { Effects } from '../../../raft/effects.ts';
+import type { SnapshotMeta } from '../../../raft/entry.ts';
+import type { RaftEvent, StepResult } from '../../../raft/event.ts';
+import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.ts';
+import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.ts';
+import type { InstallSnapshot } from '../../../raft/message.ts';
+import type { Divergence } from '../../../storage/peer-book.ts';
+import { type Storage, StorageError } from '../../../storage/storage.ts';
+import type { ClusterState, RecordLookup } from '../../cluster/state/state.ts';
+import { hasTexts, readTexts, type TextReader } from '../../cluster/state/tasks/inputs-on-disk.ts';
+import { readPayload } from '../../cluster/state/tasks/payloads.ts';
+import type { Command, Outcome } from '../../model/command.ts';
+import type { PayloadReader } from '../../model/tasks/payload.ts';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.ts';
+import type { QuorateError } from '../../protocol/errors.ts';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import type { Leadership } from '../leadership/leadership.ts';
+import type { ManagerEntry } from '../membership/address-book.ts';
+import type { Members } from '../membership/known-managers.ts';
+import { SLICE_MS, type WorkClass } from '../overload/work-queue.ts';
+import type { ManagerConfig } from '../shared/config.ts';
+import type { QueueRecorder } from '../shared/queues/recorder.ts';
 import {
   bootstrappingError,
   divergedError,
   formatDivergence,
   noLeaderError,
   stoppingError,
-} from './errors.js';
-import type { ProposalClass } from './proposals.js';
-import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
-import { runDeferredCheck } from './verify-payloads.js';
+} from './errors.ts';
+import type { ProposalClass } from './proposals.ts';
+import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.ts';
+import { runDeferredCheck } from './verify-payloads.ts';
 import {
   collectStats,
   createCore,
@@ -73,7 +73,7 @@ import {
   isBusy,
   type Parts,
   type ReplicaOptions,
-} from './wiring.js';
+} from './wiring.ts';
 
 const STOP_WAIT_MS = 1000;
 /** The maximum length of an iteration, so that timers and sockets are served too. */

@@ -1,24 +1,24 @@
 import Denque from 'denque';
-import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
-import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { Storage } from '../../../storage/storage.js';
-import type { Retention } from '../../cluster/state/events/log.js';
-import type { FinishedPreload } from '../../cluster/state/restore.js';
+import type { Entry, SnapshotMeta } from '../../../raft/entry.ts';
+import type { LogIndex, Term } from '../../../raft/ids.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import type { Retention } from '../../cluster/state/events/log.ts';
+import type { FinishedPreload } from '../../cluster/state/restore.ts';
 import {
   type ApplyResult,
   type ClusterState,
   createState,
   type RecordLookup,
-} from '../../cluster/state/state.js';
-import type { CommandBatch } from '../../model/command.js';
-import { VERSIONS, type Versions } from '../../model/versions.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Random } from '../../shared/random.js';
-import { QueueRecorder } from '../shared/queues/recorder.js';
-import { applyEntry, readBatch } from './apply-entry.js';
-import type { StateWrite } from './group-commit.js';
-import { type OnLoadProgress, requireSupportedVersion, restoreState } from './load-state.js';
-import { StateWriter } from './state-writer.js';
+} from '../../cluster/state/state.ts';
+import type { CommandBatch } from '../../model/command.ts';
+import { VERSIONS, type Versions } from '../../model/versions.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Random } from '../../shared/random.ts';
+import { QueueRecorder } from '../shared/queues/recorder.ts';
+import { applyEntry, readBatch } from './apply-entry.ts';
+import type { StateWrite } from './group-commit.ts';
+import { type OnLoadProgress, requireSupportedVersion, restoreState } from './load-state.ts';
+import { StateWriter } from './state-writer.ts';
 
 const NOTHING: ApplyResult = { outcomes: [], events: [] };
 

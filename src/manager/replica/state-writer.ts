@@ -9,18 +9,18 @@
  * from memory once they are on disk. A *checkpoint* is a write of the state at exactly one log
  * entry, which lets the managers compare their states (verifier.ts).
  */
-import { decodeConfiguration } from '../../../raft/codec.js';
-import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
-import type { LogIndex, Term } from '../../../raft/ids.js';
-import { dirtyCount, markDurable, takeChanges } from '../../cluster/state/dirty-set.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { getTextBudget, hasLargeBacklog } from '../../cluster/state/usage.js';
-import type { Clock } from '../../shared/clock.js';
-import { fraction, type Random } from '../../shared/random.js';
-import { SLICE_MS } from '../overload/work-queue.js';
-import { toFatalError } from '../shared/fatal-error.js';
-import type { StateWrite } from './group-commit.js';
-import { type AppliedLog, LogCompaction } from './log-compaction.js';
+import { decodeConfiguration } from '../../../raft/codec.ts';
+import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.ts';
+import type { LogIndex, Term } from '../../../raft/ids.ts';
+import { dirtyCount, markDurable, takeChanges } from '../../cluster/state/dirty-set.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { getTextBudget, hasLargeBacklog } from '../../cluster/state/usage.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { fraction, type Random } from '../../shared/random.ts';
+import { SLICE_MS } from '../overload/work-queue.ts';
+import { toFatalError } from '../shared/fatal-error.ts';
+import type { StateWrite } from './group-commit.ts';
+import { type AppliedLog, LogCompaction } from './log-compaction.ts';
 
 /**
  * If more than this many tasks have changed, they are written without waiting for flushIntervalMs.

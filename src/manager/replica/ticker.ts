@@ -1,6 +1,6 @@
-import type { MonotonicTime } from '../../model/time.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { RecentDurations } from './recent-durations.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { RecentDurations } from './recent-durations.ts';
 
 /**
  * The most ticks in one delivery. A delay of this many ticks is a *stall*, and counts as one tick,

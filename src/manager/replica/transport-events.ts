@@ -1,14 +1,14 @@
-import { NO_SERVER } from '../../../raft/ids.js';
-import { type Message, NO_ROUND } from '../../../raft/message.js';
-import type { TransportEvents } from '../peers/transport.js';
-import type { PartsContext } from './context.js';
-import type { Failover } from './leader/failover.js';
-import type { HeartbeatDelay } from './leader/heartbeat-delay.js';
-import type { LeaderRole } from './leader/role.js';
-import type { MachineMonitor } from './machine-monitor.js';
-import type { SnapshotReceiver } from './snapshots/receiver.js';
-import type { Ticker } from './ticker.js';
-import type { Verifier } from './verifier.js';
+import { NO_SERVER } from '../../../raft/ids.ts';
+import { type Message, NO_ROUND } from '../../../raft/message.ts';
+import type { TransportEvents } from '../peers/transport.ts';
+import type { PartsContext } from './context.ts';
+import type { Failover } from './leader/failover.ts';
+import type { HeartbeatDelay } from './leader/heartbeat-delay.ts';
+import type { LeaderRole } from './leader/role.ts';
+import type { MachineMonitor } from './machine-monitor.ts';
+import type { SnapshotReceiver } from './snapshots/receiver.ts';
+import type { Ticker } from './ticker.ts';
+import type { Verifier } from './verifier.ts';
 
 interface Receivers {
   readonly ticker: Ticker;

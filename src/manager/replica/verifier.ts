@@ -27,17 +27,17 @@
  * Source: CockroachDB's consistency checker. Reasons: docs/decisions/cluster.md#the-state-digest.
  */
 
-import type { LogIndex, ServerId } from '../../../raft/ids.js';
-import type { Divergence } from '../../../storage/peer-book.js';
-import { type LocalSnapshot, StorageError } from '../../../storage/storage.js';
-import type { MonotonicTime, WallTime } from '../../model/time.js';
-import type { Verification } from '../../protocol/schemas/managers.js';
-import { REPORT_TTL_MS } from '../leadership/manager-reports.js';
-import { hasJoined, type ManagerEntry } from '../membership/address-book.js';
-import type { DigestReport, StateDigest } from '../peers/transport.js';
-import { judgeDigests, type Verdict } from './compare-digests.js';
-import type { PartsContext } from './context.js';
-import { computeDigest } from './digest.js';
+import type { LogIndex, ServerId } from '../../../raft/ids.ts';
+import type { Divergence } from '../../../storage/peer-book.ts';
+import { type LocalSnapshot, StorageError } from '../../../storage/storage.ts';
+import type { MonotonicTime, WallTime } from '../../model/time.ts';
+import type { Verification } from '../../protocol/schemas/managers.ts';
+import { REPORT_TTL_MS } from '../leadership/manager-reports.ts';
+import { hasJoined, type ManagerEntry } from '../membership/address-book.ts';
+import type { DigestReport, StateDigest } from '../peers/transport.ts';
+import { judgeDigests, type Verdict } from './compare-digests.ts';
+import type { PartsContext } from './context.ts';
+import { computeDigest } from './digest.ts';
 
 /** The digests of this many revisions are kept, because some managers reach a revision late. */
 const MAX_ROUNDS = 16;

@@ -1,5 +1,5 @@
 /** Verifies the payloads that the start has skipped (storage/deferred-tables.ts). */
-import { type Clock, pause } from '../../shared/clock.js';
+import { type Clock, pause } from '../../shared/clock.ts';
 
 /** The check waits this long, so that it does not compete with the first calls after a start. */
 const DELAY_MS = 1000;

@@ -1,7 +1,7 @@
-import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
-import type { TaskId } from '../../model/ids.js';
-import { addTo } from '../../model/util/multimap.js';
-import { type Clock, pause, type Timer } from '../../shared/clock.js';
+import type { ClusterEvent, ClusterState } from '../../cluster/state/state.ts';
+import type { TaskId } from '../../model/ids.ts';
+import { addTo } from '../../model/util/multimap.ts';
+import { type Clock, pause, type Timer } from '../../shared/clock.ts';
 
 /** Callers that wait for an event of a task. Works on followers too. */
 export class TaskWaiters {

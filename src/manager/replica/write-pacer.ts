@@ -2,18 +2,18 @@
  * Keeps disks from filling up faster than the managers can notice. On the leader, `WriteAdmission`
  * delays or rejects new writes. On a follower, `ApplyPacer` delays committed entries.
  */
-import { getRule } from '../../cluster/commands/table.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
-import type { Command, Outcome } from '../../model/command.js';
-import type { MonotonicTime } from '../../model/time.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import { isAtLeast } from '../shared/disk-space.js';
-import { nearlyFullError, noDiskSpaceError } from './errors.js';
-import type { MachineMonitor } from './machine-monitor.js';
-import type { ProposalClass } from './proposals.js';
-import type { StateMachine } from './state-machine.js';
+import { getRule } from '../../cluster/commands/table.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.ts';
+import type { Command, Outcome } from '../../model/command.ts';
+import type { MonotonicTime } from '../../model/time.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { type Clock, sleep } from '../../shared/clock.ts';
+import { isAtLeast } from '../shared/disk-space.ts';
+import { nearlyFullError, noDiskSpaceError } from './errors.ts';
+import type { MachineMonitor } from './machine-monitor.ts';
+import type { ProposalClass } from './proposals.ts';
+import type { StateMachine } from './state-machine.ts';
 
 /** Writes may run this far ahead of the allowed rate before they are delayed. */
 const BURST_MS = 500;

@@ -3,8 +3,8 @@
  * date. After a downtime, several due times may have passed. With `catchUp: 'all'`, they run in
  * order. Otherwise only the latest runs, unless it is older than `startWithin`.
  */
-import { MAX_CATCH_UP_RUNS, type Schedule, type Trigger } from '../../model/schedule.js';
-import { nextRun, TriggerError } from './cron.js';
+import { MAX_CATCH_UP_RUNS, type Schedule, type Trigger } from '../../model/schedule.ts';
+import { nextRun, TriggerError } from './cron.ts';
 
 /**
  * Due times of a pattern are counted only up to this number, because each takes 0.1 ms. After a

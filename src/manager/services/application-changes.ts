@@ -1,10 +1,10 @@
 /** Finds what joins or leaves an application implicitly, such as a service that left the file. */
-import { listVolumes } from '../../cluster/commands/deployments/manifest-parts.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { canSee, inScope, type Scope, scopeOf } from '../../model/access/scope.js';
-import type { ManifestPart } from '../../model/command.js';
-import type { Caller } from '../shared/roles.js';
-import type { Change } from './diff.js';
+import { listVolumes } from '../../cluster/commands/deployments/manifest-parts.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { canSee, inScope, type Scope, scopeOf } from '../../model/access/scope.ts';
+import type { ManifestPart } from '../../model/command.ts';
+import type { Caller } from '../shared/roles.ts';
+import type { Change } from './diff.ts';
 
 const byId = (a: { readonly id: string }, b: { readonly id: string }) => (a.id < b.id ? -1 : 1);
 

@@ -4,15 +4,15 @@
  * id.
  */
 
-import { getVolumeOwners } from '../../cluster/queries/deployments/applications.js';
-import { listVolumeUsers } from '../../cluster/queries/volumes.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { canSee, EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
-import { type OwnedKind, qualify } from '../../model/application.js';
-import { scheduleId } from '../../model/ids.js';
-import { fieldError } from '../../protocol/errors.js';
-import type { ScheduleBody } from '../../protocol/schemas/schedules.js';
-import type { ServiceDefinition } from '../../protocol/schemas/services.js';
+import { getVolumeOwners } from '../../cluster/queries/deployments/applications.ts';
+import { listVolumeUsers } from '../../cluster/queries/volumes.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { canSee, EVERYTHING, inScope, type Scope } from '../../model/access/scope.ts';
+import { type OwnedKind, qualify } from '../../model/application.ts';
+import { scheduleId } from '../../model/ids.ts';
+import { fieldError } from '../../protocol/errors.ts';
+import type { ScheduleBody } from '../../protocol/schemas/schedules.ts';
+import type { ServiceDefinition } from '../../protocol/schemas/services.ts';
 
 const MAX_ID_CHARS = { service: 96, schedule: 96, volume: 63 };
 const NO_OWNER = '';

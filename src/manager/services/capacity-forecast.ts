@@ -4,18 +4,18 @@
  * services cannot have. Jobs are ignored, because they will end.
  */
 
-import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services/services.js';
-import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
-import type { NodeLoad } from '../../cluster/state/entries.js';
-import { addUsage, canPlace } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { findSingleWriterMount, toInstanceSpec } from '../../model/service.js';
-import { withOptions } from '../../model/tasks/spec.js';
-import { volumesOf } from '../../model/volume.js';
-import { describeMisfit, describeNodeShortage } from '../../scheduler/services/obstacles.js';
-import { fitInstances } from '../../scheduler/services/spread.js';
-import type { ParsedService } from './definition.js';
-import type { Change } from './diff.js';
+import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services/services.ts';
+import { findVolumeObstacle } from '../../cluster/queries/volumes.ts';
+import type { NodeLoad } from '../../cluster/state/entries.ts';
+import { addUsage, canPlace } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import { findSingleWriterMount, toInstanceSpec } from '../../model/service.ts';
+import { withOptions } from '../../model/tasks/spec.ts';
+import { volumesOf } from '../../model/volume.ts';
+import { describeMisfit, describeNodeShortage } from '../../scheduler/services/obstacles.ts';
+import { fitInstances } from '../../scheduler/services/spread.ts';
+import type { ParsedService } from './definition.ts';
+import type { Change } from './diff.ts';
 
 type Fit = NonNullable<Change['fit']>;
 /** The planned load of nodes. A node that is missing here has the load of its current instances. */

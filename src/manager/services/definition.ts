@@ -6,18 +6,18 @@
  * The `*_ROWS` tables describe options, with one row for each option's syntax and default.
  */
 
-import { nonDefaultFields } from '../../cluster/codec/fields.js';
-import { inScope, scopeOf } from '../../model/access/scope.js';
-import { toLocalName } from '../../model/application.js';
-import type { TaskId } from '../../model/ids.js';
-import { CONTAINER_ROWS } from '../../model/options/run.js';
+import { nonDefaultFields } from '../../cluster/codec/fields.ts';
+import { inScope, scopeOf } from '../../model/access/scope.ts';
+import { toLocalName } from '../../model/application.ts';
+import type { TaskId } from '../../model/ids.ts';
+import { CONTAINER_ROWS } from '../../model/options/run.ts';
 import {
   CHECK_ROWS,
   INSTANCE_PROGRAM_ROWS,
   INSTANCE_ROWS,
   INSTANCE_RUN_ROWS,
   SERVICE_ROWS,
-} from '../../model/options/service.js';
+} from '../../model/options/service.ts';
 import {
   findDefaultPort,
   findSingleWriterData,
@@ -27,30 +27,30 @@ import {
   type Port,
   type Service,
   type ServiceSettings,
-} from '../../model/service.js';
-import { TASK_OPTIONS, type TaskSpecOptions } from '../../model/task.js';
-import { optionsOf } from '../../model/tasks/spec.js';
-import { hasRule, RULES } from '../../model/versions.js';
-import { toVolumeVariable } from '../../model/volume.js';
-import { didYouMean } from '../../protocol/did-you-mean.js';
-import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.js';
-import type { ServiceDefinition } from '../../protocol/schemas/services.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { parseBytes } from '../../protocol/sizes.js';
-import type { Replica } from '../replica/replica.js';
-import { formatTooEarly } from '../shared/errors.js';
-import { requireSize } from '../shared/json-size.js';
-import type { Caller } from '../shared/roles.js';
-import { parseOptions } from '../tasks/options.js';
-import { toTaskSpec, validateTask } from '../tasks/spec.js';
-import { checkRoute } from './routes.js';
+} from '../../model/service.ts';
+import { TASK_OPTIONS, type TaskSpecOptions } from '../../model/task.ts';
+import { optionsOf } from '../../model/tasks/spec.ts';
+import { hasRule, RULES } from '../../model/versions.ts';
+import { toVolumeVariable } from '../../model/volume.ts';
+import { didYouMean } from '../../protocol/did-you-mean.ts';
+import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.ts';
+import type { ServiceDefinition } from '../../protocol/schemas/services.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import { parseBytes } from '../../protocol/sizes.ts';
+import type { Replica } from '../replica/replica.ts';
+import { formatTooEarly } from '../shared/errors.ts';
+import { requireSize } from '../shared/json-size.ts';
+import type { Caller } from '../shared/roles.ts';
+import { parseOptions } from '../tasks/options.ts';
+import { toTaskSpec, validateTask } from '../tasks/spec.ts';
+import { checkRoute } from './routes.ts';
 import {
   omitPortVariables,
   parseReferences,
   parseRunConfig,
   type ServiceFinder,
   toConfigFields,
-} from './run-config.js';
+} from './run-config.ts';
 
 /** The size limit of a template, which is small because each instance has a copy. */
 const MAX_TEMPLATE_BYTES = 64 << 10;

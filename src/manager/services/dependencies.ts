@@ -1,15 +1,15 @@
 /** Resolves the names by which services refer to each other, and checks `dependsOn`. */
 
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../model/access/scope.js';
-import { getVersion } from '../../model/service.js';
-import { didYouMean } from '../../protocol/did-you-mean.js';
-import { fieldError } from '../../protocol/errors.js';
-import type { ServiceDefinition } from '../../protocol/schemas/services.js';
-import type { Caller } from '../shared/roles.js';
-import { findServiceId } from './application-names.js';
-import { toDefinition } from './definition.js';
-import type { FoundService, ServiceFinder } from './run-config.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../model/access/scope.ts';
+import { getVersion } from '../../model/service.ts';
+import { didYouMean } from '../../protocol/did-you-mean.ts';
+import { fieldError } from '../../protocol/errors.ts';
+import type { ServiceDefinition } from '../../protocol/schemas/services.ts';
+import type { Caller } from '../shared/roles.ts';
+import { findServiceId } from './application-names.ts';
+import { toDefinition } from './definition.ts';
+import type { FoundService, ServiceFinder } from './run-config.ts';
 
 /** The services of a file. */
 export interface FileServices {

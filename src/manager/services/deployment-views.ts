@@ -1,27 +1,27 @@
 /** Shows the deployments of an application, without the parts that are outside a token's scope. */
 
-import { findLiveService } from '../../cluster/queries/deployments/deployments.js';
-import { adviseOnWaiting } from '../../cluster/queries/deployments/migration-order.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { canSee, inScope, type Scope } from '../../model/access/scope.js';
+import { findLiveService } from '../../cluster/queries/deployments/deployments.ts';
+import { adviseOnWaiting } from '../../cluster/queries/deployments/migration-order.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { canSee, inScope, type Scope } from '../../model/access/scope.ts';
 import type {
   Deployment,
   DeploymentChange,
   DeploymentFailure,
   KeptReason,
-} from '../../model/deployment.js';
-import type { ScheduleId } from '../../model/ids.js';
-import { asRunning, getVersion } from '../../model/service.js';
-import type { DeploymentView } from '../../protocol/schemas/deployments.js';
-import { formatRun } from '../../protocol/text/run.js';
-import type { Replica } from '../replica/replica.js';
+} from '../../model/deployment.ts';
+import type { ScheduleId } from '../../model/ids.ts';
+import { asRunning, getVersion } from '../../model/service.ts';
+import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
+import { formatRun } from '../../protocol/text/run.ts';
+import type { Replica } from '../replica/replica.ts';
 import {
   failureView,
   listFailureAdvice,
   toDate,
   withoutForeignTasks,
-} from '../summaries/services.js';
-import { describeRun } from './views.js';
+} from '../summaries/services.ts';
+import { describeRun } from './views.ts';
 
 /** Each deployment in a list repeats what its parts run, and a command can be very long. */
 const MAX_RUN_CHARS = 200;

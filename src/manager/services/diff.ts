@@ -1,16 +1,16 @@
 /** Computes the differences that `quorate apply` shows, such as `replicas` going from 2 to 3. */
 
-import { isFields } from '../../client/short-forms.js';
-import { isSame } from '../../cluster/queries/services/services.js';
-import { HIDDEN } from '../../model/access/credentials.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
-import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
-import { INSTANCE_ROWS, INSTANCE_RUN_ROWS, SERVICE_ROWS } from '../../model/options/service.js';
-import { getDefaultMaxDelay, TASK_ROWS } from '../../model/options/task.js';
-import { formatExactDuration } from '../../model/text/durations.js';
-import { RawNumber } from '../../model/util/json-numbers.js';
-import type { ApplyResult, ServiceDefinition } from '../../protocol/schemas/services.js';
-import { findDerived, type ParsedService, toDefinition } from './definition.js';
+import { isFields } from '../../client/short-forms.ts';
+import { isSame } from '../../cluster/queries/services/services.ts';
+import { HIDDEN } from '../../model/access/credentials.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.ts';
+import { SCHEDULE_ROWS } from '../../model/options/schedule.ts';
+import { INSTANCE_ROWS, INSTANCE_RUN_ROWS, SERVICE_ROWS } from '../../model/options/service.ts';
+import { getDefaultMaxDelay, TASK_ROWS } from '../../model/options/task.ts';
+import { formatExactDuration } from '../../model/text/durations.ts';
+import { RawNumber } from '../../model/util/json-numbers.ts';
+import type { ApplyResult, ServiceDefinition } from '../../protocol/schemas/services.ts';
+import { findDerived, type ParsedService, toDefinition } from './definition.ts';
 
 /** What applying a file does to one service, schedule, queue, volume or registry. */
 export type Change = ApplyResult['changes'][number];

@@ -9,24 +9,24 @@
  * An entry in a task's `secrets` is therefore either the id of an application's secret, or the
  * plain name of a file on the workers. Texts refer to a secret as `${secrets.NAME}`.
  */
-import { toTemplate } from '../../cluster/commands/workflows/check-submit.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { sortedKeys } from '../../model/options/types.js';
+import { toTemplate } from '../../cluster/commands/workflows/check-submit.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { sortedKeys } from '../../model/options/types.ts';
 import {
   describeUnset,
   isSecretId,
   listSecretIds,
   SECRET_REFERENCE,
   toSecretId,
-} from '../../model/secret.js';
-import type { InstanceTemplate } from '../../model/service.js';
-import { mapAllTexts } from '../../model/services/managers-variable.js';
-import type { FullSpec, TaskTemplate } from '../../model/task.js';
-import { fromTemplate } from '../../model/workflow.js';
-import { COMMAND_FIELDS } from '../../model/workflow-parameters.js';
-import { didYouMean } from '../../protocol/did-you-mean.js';
-import { type FieldPath, fieldError } from '../../protocol/errors.js';
-import type { Manifest } from '../../protocol/schemas/services.js';
+} from '../../model/secret.ts';
+import type { InstanceTemplate } from '../../model/service.ts';
+import { mapAllTexts } from '../../model/services/managers-variable.ts';
+import type { FullSpec, TaskTemplate } from '../../model/task.ts';
+import { fromTemplate } from '../../model/workflow.ts';
+import { COMMAND_FIELDS } from '../../model/workflow-parameters.ts';
+import { didYouMean } from '../../protocol/did-you-mean.ts';
+import { type FieldPath, fieldError } from '../../protocol/errors.ts';
+import type { Manifest } from '../../protocol/schemas/services.ts';
 
 /** These fields hold the input of handlers, which is never searched or changed. */
 const DATA_FIELDS: readonly unknown[] = ['input', 'inputs', 'payload', 'payloads'];

@@ -3,12 +3,12 @@ import {
   findInstanceOf,
   listOfferedHandlers,
   listVersionHandlers,
-} from '../../cluster/queries/services/instance-workers.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import type { Service } from '../../model/service.js';
-import { formatNames, pluralize } from '../../model/text/counts.js';
-import type { ServiceView } from '../../protocol/schemas/services.js';
+} from '../../cluster/queries/services/instance-workers.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import type { Service } from '../../model/service.ts';
+import { formatNames, pluralize } from '../../model/text/counts.ts';
+import type { ServiceView } from '../../protocol/schemas/services.ts';
 
 type Warnings = NonNullable<ServiceView['warnings']>;
 

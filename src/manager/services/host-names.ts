@@ -1,11 +1,11 @@
 import {
   findAddresses,
   worksOnEveryNode,
-} from '../../cluster/queries/services/private-dependencies.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { toLocalName } from '../../model/application.js';
-import type { Manifest } from '../../protocol/schemas/services.js';
-import type { Change } from './diff.js';
+} from '../../cluster/queries/services/private-dependencies.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { toLocalName } from '../../model/application.ts';
+import type { Manifest } from '../../protocol/schemas/services.ts';
+import type { Change } from './diff.ts';
 
 /**
  * Warns about an address such as `db:5432` that works only if both services land on the same node.

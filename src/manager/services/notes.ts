@@ -1,27 +1,27 @@
 /** The notes and warnings about a container's ports, image and dependencies, and about schedules. */
 
-import { isDeployed } from '../../cluster/commands/deployments/begin.js';
-import { listParts, type Manifest } from '../../cluster/commands/deployments/manifest-parts.js';
-import { dropsHandler, findPlan } from '../../cluster/queries/deployments/deployments.js';
+import { isDeployed } from '../../cluster/commands/deployments/begin.ts';
+import { listParts, type Manifest } from '../../cluster/commands/deployments/manifest-parts.ts';
+import { dropsHandler, findPlan } from '../../cluster/queries/deployments/deployments.ts';
 import {
   isPlacedOn,
   listPrivateDependencies,
-} from '../../cluster/queries/services/private-dependencies.js';
+} from '../../cluster/queries/services/private-dependencies.ts';
 import {
   findEligibleNodes,
   type ObservedInstance,
-} from '../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import { MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.js';
-import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../model/service.js';
-import { isWildcardAddress } from '../../model/services/addresses.js';
-import { withOptions } from '../../model/tasks/spec.js';
-import { formatNames } from '../../model/text/counts.js';
-import { shell } from '../../model/text/shell.js';
-import type { Replica } from '../replica/replica.js';
-import type { ParsedService } from './definition.js';
-import type { Change } from './diff.js';
+} from '../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.ts';
+import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../model/service.ts';
+import { isWildcardAddress } from '../../model/services/addresses.ts';
+import { withOptions } from '../../model/tasks/spec.ts';
+import { formatNames } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ParsedService } from './definition.ts';
+import type { Change } from './diff.ts';
 
 type Remarks = Required<Pick<Change, 'notes' | 'warnings'>>;
 

@@ -2,10 +2,10 @@
  * What users see of a probation (model/services/probation.ts), during its rollout and afterwards.
  */
 
-import { listVersionHandlers } from '../../cluster/queries/services/instance-workers.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { isWithin, type Scope } from '../../model/access/scope.js';
-import { findCurrentProbation, type Service } from '../../model/service.js';
+import { listVersionHandlers } from '../../cluster/queries/services/instance-workers.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { isWithin, type Scope } from '../../model/access/scope.ts';
+import { findCurrentProbation, type Service } from '../../model/service.ts';
 import {
   getTally,
   getWaitEnd,
@@ -15,9 +15,9 @@ import {
   hasPassed,
   isRefused,
   type Tally,
-} from '../../model/services/probation.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { HandlerProbationView, ProbationView } from '../../protocol/schemas/probation.js';
+} from '../../model/services/probation.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { HandlerProbationView, ProbationView } from '../../protocol/schemas/probation.ts';
 
 /** Returns null if the latest rollout is not judged, or if none of its workers has registered. */
 export function describeProbation(

@@ -1,11 +1,11 @@
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { RegistryChange } from '../../model/command.js';
-import { MAX_REGISTRIES, toSecretId, toSecretName } from '../../model/secret.js';
-import { fieldError } from '../../protocol/errors.js';
-import { getRegistry } from '../../protocol/image-name.js';
-import type { ApplyResult, Manifest } from '../../protocol/schemas/services.js';
-import { type Caller, getActor, requireRole } from '../shared/roles.js';
-import { chooseAction, diff } from './diff.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { RegistryChange } from '../../model/command.ts';
+import { MAX_REGISTRIES, toSecretId, toSecretName } from '../../model/secret.ts';
+import { fieldError } from '../../protocol/errors.ts';
+import { getRegistry } from '../../protocol/image-name.ts';
+import type { ApplyResult, Manifest } from '../../protocol/schemas/services.ts';
+import { type Caller, getActor, requireRole } from '../shared/roles.ts';
+import { chooseAction, diff } from './diff.ts';
 
 type Login = NonNullable<Manifest['registries']>[string];
 

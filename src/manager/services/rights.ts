@@ -1,22 +1,22 @@
 /** Checks what a caller may do with services, beyond the role that a route requires. */
 
-import { listVolumes } from '../../cluster/commands/deployments/manifest-parts.js';
-import { getVolumeOwners } from '../../cluster/queries/deployments/applications.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { allows } from '../../model/access/permissions.js';
-import { findOutOfScope, inScope, scopeOf } from '../../model/access/scope.js';
-import type { CommandOf } from '../../model/command.js';
+import { listVolumes } from '../../cluster/commands/deployments/manifest-parts.ts';
+import { getVolumeOwners } from '../../cluster/queries/deployments/applications.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { allows } from '../../model/access/permissions.ts';
+import { findOutOfScope, inScope, scopeOf } from '../../model/access/scope.ts';
+import type { CommandOf } from '../../model/command.ts';
 import {
   type Service,
   type ServiceSettings,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../model/service.js';
-import { fieldError, QuorateError } from '../../protocol/errors.js';
-import type { Replica } from '../replica/replica.js';
-import { serviceNotFound } from '../shared/errors.js';
-import { type Caller, checkContainerLabels, outOfScope } from '../shared/roles.js';
-import { checkRoute } from './routes.js';
+} from '../../model/service.ts';
+import { fieldError, QuorateError } from '../../protocol/errors.ts';
+import type { Replica } from '../replica/replica.ts';
+import { serviceNotFound } from '../shared/errors.ts';
+import { type Caller, checkContainerLabels, outOfScope } from '../shared/roles.ts';
+import { checkRoute } from './routes.ts';
 
 /** The services within the caller's scope, sorted by id. */
 export const listVisibleServices = ({ state }: Replica, caller: Caller | null): Service[] =>

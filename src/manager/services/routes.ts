@@ -11,17 +11,17 @@ import {
   type Share,
   shareRoutes,
   toTraefikRouters,
-} from '../../cluster/queries/services/routes.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import type { ManifestPart } from '../../model/command.js';
-import type { Service } from '../../model/service.js';
-import { findInvalidText, isHostGranted, type ServiceRoute } from '../../model/services/route.js';
-import { fieldError } from '../../protocol/errors.js';
-import type { ApplyResult } from '../../protocol/schemas/services.js';
-import { findProxyProblem } from '../alerts/proxy.js';
-import type { Replica } from '../replica/replica.js';
-import type { Caller } from '../shared/roles.js';
+} from '../../cluster/queries/services/routes.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import type { ManifestPart } from '../../model/command.ts';
+import type { Service } from '../../model/service.ts';
+import { findInvalidText, isHostGranted, type ServiceRoute } from '../../model/services/route.ts';
+import { fieldError } from '../../protocol/errors.ts';
+import type { ApplyResult } from '../../protocol/schemas/services.ts';
+import { findProxyProblem } from '../alerts/proxy.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { Caller } from '../shared/roles.ts';
 
 type Change = ApplyResult['changes'][number];
 type Warning = NonNullable<Change['warnings']>[number];

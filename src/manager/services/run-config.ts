@@ -1,9 +1,9 @@
 /** The secret variables, files and references in the definition of a service. */
 
-import { isWithin } from '../../cluster/queries/services/services.js';
-import { listTmpfsTargets } from '../../model/options/engine.js';
-import { sortedKeys } from '../../model/options/types.js';
-import { toSecretName } from '../../model/secret.js';
+import { isWithin } from '../../cluster/queries/services/services.ts';
+import { listTmpfsTargets } from '../../model/options/engine.ts';
+import { sortedKeys } from '../../model/options/types.ts';
+import { toSecretName } from '../../model/secret.ts';
 import {
   type FilePermissions,
   type InstanceFile,
@@ -11,13 +11,13 @@ import {
   isReachable,
   type Port,
   type RunConfig,
-} from '../../model/service.js';
-import type { ServiceReference } from '../../model/services/addresses.js';
-import { toVolumeReference } from '../../model/volume.js';
-import { fillReferences } from '../../model/workflow-parameters.js';
-import { didYouMean } from '../../protocol/did-you-mean.js';
-import { type FieldPath, fieldError } from '../../protocol/errors.js';
-import type { ServiceDefinition } from '../../protocol/schemas/services.js';
+} from '../../model/service.ts';
+import type { ServiceReference } from '../../model/services/addresses.ts';
+import { toVolumeReference } from '../../model/volume.ts';
+import { fillReferences } from '../../model/workflow-parameters.ts';
+import { didYouMean } from '../../protocol/did-you-mean.ts';
+import { type FieldPath, fieldError } from '../../protocol/errors.ts';
+import type { ServiceDefinition } from '../../protocol/schemas/services.ts';
 
 const MAX_FILES_BYTES = 128 << 10;
 /** A fourth digit is not allowed, because setuid would give others the rights of the owner. */

@@ -3,19 +3,19 @@
  * converted back to the form that it has in a file, so that users recognize the fields.
  */
 
-import { mapFields } from '../../client/short-forms.js';
-import { isSame } from '../../cluster/queries/services/services.js';
-import { scheduledTaskView } from '../../cluster/queries/views.js';
-import type { ScheduleSpec } from '../../model/schedule.js';
-import type { FullSpec } from '../../model/task.js';
-import type { PayloadHeader } from '../../model/tasks/payload.js';
-import { dependencyId, fromTemplate, withId, workflowOf } from '../../model/workflow.js';
-import type { ScheduleBody } from '../../protocol/schemas/schedules.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { decodeToJson, findHolders, isBytes } from '../../shared/payload.js';
-import type { Replica } from '../replica/replica.js';
-import type { ExpansionBudget } from '../shared/page-size.js';
-import { type Change, diff, SCHEDULE_SHAPE } from './diff.js';
+import { mapFields } from '../../client/short-forms.ts';
+import { isSame } from '../../cluster/queries/services/services.ts';
+import { scheduledTaskView } from '../../cluster/queries/views.ts';
+import type { ScheduleSpec } from '../../model/schedule.ts';
+import type { FullSpec } from '../../model/task.ts';
+import type { PayloadHeader } from '../../model/tasks/payload.ts';
+import { dependencyId, fromTemplate, withId, workflowOf } from '../../model/workflow.ts';
+import type { ScheduleBody } from '../../protocol/schemas/schedules.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import { decodeToJson, findHolders, isBytes } from '../../shared/payload.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ExpansionBudget } from '../shared/page-size.ts';
+import { type Change, diff, SCHEDULE_SHAPE } from './diff.ts';
 
 export function diffNewSchedule(body: ScheduleBody, budget: ExpansionBudget): Change['fields'] {
   const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, toRequestFields(task)] as const);

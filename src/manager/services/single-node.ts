@@ -7,14 +7,14 @@ import {
   getParts,
   listDataNodes,
   listFittingNodes,
-} from '../../cluster/queries/deployments/single-node.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { toLocalName } from '../../model/application.js';
-import type { CommandOf } from '../../model/command.js';
-import { fieldError } from '../../protocol/errors.js';
-import type { ServiceDefinition } from '../../protocol/schemas/services.js';
-import { describeNoSingleNode } from '../../scheduler/services/obstacles.js';
-import { type Change, diff } from './diff.js';
+} from '../../cluster/queries/deployments/single-node.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { toLocalName } from '../../model/application.ts';
+import type { CommandOf } from '../../model/command.ts';
+import { fieldError } from '../../protocol/errors.ts';
+import type { ServiceDefinition } from '../../protocol/schemas/services.ts';
+import { describeNoSingleNode } from '../../scheduler/services/obstacles.ts';
+import { type Change, diff } from './diff.ts';
 
 /**
  * A container without listed ports is reached only by its host name, and many clients resolve that

@@ -1,14 +1,14 @@
 /** Converts stored services and their instances into what the API shows. */
 
-import { findDraining } from '../../cluster/queries/services/draining.js';
+import { findDraining } from '../../cluster/queries/services/draining.ts';
 import {
   getRestartTime,
   type ObservedInstance,
   observeAll,
   selectListed,
-} from '../../cluster/queries/services/services.js';
-import { HIDDEN } from '../../model/access/credentials.js';
-import { type Scope, scopeOf } from '../../model/access/scope.js';
+} from '../../cluster/queries/services/services.ts';
+import { HIDDEN } from '../../model/access/credentials.ts';
+import { type Scope, scopeOf } from '../../model/access/scope.ts';
 import {
   findCurrentProbation,
   getVersion,
@@ -17,25 +17,25 @@ import {
   isReachable,
   type Service,
   type ServiceVersion,
-} from '../../model/service.js';
-import { listImageVolumeWarnings } from '../../model/services/image-volumes.js';
-import { formatManagers, rebindManagers } from '../../model/services/managers-variable.js';
+} from '../../model/service.ts';
+import { listImageVolumeWarnings } from '../../model/services/image-volumes.ts';
+import { formatManagers, rebindManagers } from '../../model/services/managers-variable.ts';
 import type {
   InstanceView,
   ServiceEndpoint,
   ServiceSummary,
   ServiceView,
-} from '../../protocol/schemas/services.js';
-import type { Replica } from '../replica/replica.js';
-import type { Caller } from '../shared/roles.js';
-import { diffPins, listSecretWarnings } from '../summaries/secret-notes.js';
-import { failureView, getServiceStatus, toDate } from '../summaries/services.js';
-import { toDefinition } from './definition.js';
-import { diff, diffServices } from './diff.js';
-import { listHandlerWarnings } from './handler-warnings.js';
-import { describeDependencies } from './notes.js';
-import { describeProbation } from './probation-view.js';
-import { listRouteWarnings } from './routes.js';
+} from '../../protocol/schemas/services.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { Caller } from '../shared/roles.ts';
+import { diffPins, listSecretWarnings } from '../summaries/secret-notes.ts';
+import { failureView, getServiceStatus, toDate } from '../summaries/services.ts';
+import { toDefinition } from './definition.ts';
+import { diff, diffServices } from './diff.ts';
+import { listHandlerWarnings } from './handler-warnings.ts';
+import { describeDependencies } from './notes.ts';
+import { describeProbation } from './probation-view.ts';
+import { listRouteWarnings } from './routes.ts';
 
 /** The service's instances with their current states, oldest first on every manager. */
 export const observeInOrder = ({ state }: Replica, id: string): ObservedInstance[] =>

@@ -4,13 +4,13 @@
  *
  * A part is the command for one service, schedule or queue of the file that is being applied.
  */
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import type { ManifestPart } from '../../model/command.js';
-import { getVersion } from '../../model/service.js';
-import type { TaskSpec } from '../../model/task.js';
-import { areRivals, type VolumeUse, volumesOf } from '../../model/volume.js';
-import { workflowOf } from '../../model/workflow.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import type { ManifestPart } from '../../model/command.ts';
+import { getVersion } from '../../model/service.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { areRivals, type VolumeUse, volumesOf } from '../../model/volume.ts';
+import { workflowOf } from '../../model/workflow.ts';
 
 interface Writer {
   readonly queue: string;

@@ -1,10 +1,10 @@
-import type { ServerId } from '../../../raft/ids.js';
+import type { ServerId } from '../../../raft/ids.ts';
 import {
   DEFAULT_TASK_RETENTION_MS,
   formatDurationFlag,
   type ManagerSettings,
   toFlag,
-} from './config.js';
+} from './config.ts';
 
 /** The flags that decide what the whole cluster keeps or allows. 0 means that a flag is absent. */
 export const getClusterFlags = ({ limits, tokens, backups }: ManagerSettings) => ({

@@ -1,8 +1,8 @@
-import type { ServerId } from '../../../raft/ids.js';
-import type { Retention } from '../../cluster/state/events/log.js';
-import { formatExactDuration } from '../../model/text/durations.js';
-import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.js';
-import type { Endpoint } from '../../shared/endpoint.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import type { Retention } from '../../cluster/state/events/log.ts';
+import { formatExactDuration } from '../../model/text/durations.ts';
+import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.ts';
+import type { Endpoint } from '../../shared/endpoint.ts';
 
 export type { Endpoint };
 

@@ -3,7 +3,7 @@
  * much and how fast the cluster may write. disk-watch.ts measures the space.
  */
 
-import type { ClusterView } from '../../protocol/schemas/cluster.js';
+import type { ClusterView } from '../../protocol/schemas/cluster.ts';
 
 /** Levels of free disk space, the worst last. */
 const LEVELS = ['ample', 'low', 'short', 'out', 'full'] as const;

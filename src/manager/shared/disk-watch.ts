@@ -1,17 +1,17 @@
 import { readdir, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Compactor } from '../../../storage/compactor.js';
-import { RESERVE, VOLUMES } from '../../../storage/directory.js';
-import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import type { Compactor } from '../../../storage/compactor.ts';
+import { RESERVE, VOLUMES } from '../../../storage/directory.ts';
+import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 import {
   type DiskLevel,
   type DiskSpace,
   getDiskLevel,
   getDiskThresholds,
   isAtLeast,
-} from './disk-space.js';
-import { getFileBytes, ReserveFile } from './reserve-file.js';
+} from './disk-space.ts';
+import { getFileBytes, ReserveFile } from './reserve-file.ts';
 
 const CHECK_INTERVAL_MS = 1000;
 /** The interval between checks if the disk would take several such intervals to fill up. */

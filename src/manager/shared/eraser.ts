@@ -16,12 +16,12 @@
  * The reasons are in docs/decisions/cluster.md#erasing-deleted-tasks.
  */
 
-import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { Erasable, Erasure } from '../../../storage/erase.js';
-import { StorageError } from '../../../storage/storage.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import type { SnapshotMeta } from '../../../raft/entry.ts';
+import type { Erasable, Erasure } from '../../../storage/erase.ts';
+import { StorageError } from '../../../storage/storage.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 
 const CHECK_INTERVAL_MS = 60_000;
 const FOLLOWER_GRACE_MS = 300_000;

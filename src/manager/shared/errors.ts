@@ -1,10 +1,10 @@
 /** The errors that several handlers share. */
 
-import type { GatedOption } from '../../cluster/commands/cluster-version.js';
-import type { NodeEntry } from '../../cluster/state/state.js';
-import type { TaskId } from '../../model/ids.js';
-import type { ClusterVersion } from '../../model/versions.js';
-import { QuorateError } from '../../protocol/errors.js';
+import type { GatedOption } from '../../cluster/commands/cluster-version.ts';
+import type { NodeEntry } from '../../cluster/state/state.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { ClusterVersion } from '../../model/versions.ts';
+import { QuorateError } from '../../protocol/errors.ts';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(

@@ -1,5 +1,5 @@
-import { StorageError } from '../../../storage/storage.js';
-import { TooOldError } from './too-old-error.js';
+import { StorageError } from '../../../storage/storage.ts';
+import { TooOldError } from './too-old-error.ts';
 
 /** The section of docs/operations/alerts.md that explains the recovery, by error code. */
 const RUNBOOK_SECTIONS = {

@@ -1,6 +1,6 @@
 /** Measures JSON values, in order to reject requests that are too large or too deeply nested. */
-import { RawNumber, stringifyJson } from '../../model/util/json-numbers.js';
-import { QuorateError } from '../../protocol/errors.js';
+import { RawNumber, stringifyJson } from '../../model/util/json-numbers.ts';
+import { QuorateError } from '../../protocol/errors.ts';
 
 /**
  * The deepest request that is parsed or forwarded: JSON.parse takes seconds for megabytes of

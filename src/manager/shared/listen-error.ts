@@ -1,4 +1,4 @@
-import type { ListenEndpoint } from './config.js';
+import type { ListenEndpoint } from './config.ts';
 
 const HOST_CODES = ['EADDRNOTAVAIL', 'ENOTFOUND', 'EAI_AGAIN'];
 

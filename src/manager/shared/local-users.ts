@@ -4,10 +4,10 @@
  * a port serves only the manager's own user and root, who can read the manager's files anyway.
  */
 import type { Socket } from 'node:net';
-import { isLinux } from '../../../system/platform.js';
-import { SocketOwners } from '../../../system/socket-owner.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { ManagerSettings } from './config.js';
+import { isLinux } from '../../../system/platform.ts';
+import { SocketOwners } from '../../../system/socket-owner.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { ManagerSettings } from './config.ts';
 
 const ROOT = 0;
 const RETRY_AFTER_MS = 1000;

@@ -1,5 +1,5 @@
-import type { Clock } from '../../shared/clock.js';
-import type { Logger, LogLevel } from '../../shared/logger.js';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger, LogLevel } from '../../shared/logger.ts';
 
 /** Logs at most one line per key in `everyMs`. The next line counts the suppressed ones. */
 export class LimitedLog {

@@ -5,10 +5,10 @@
  * long.
  */
 
-import type { ClusterState } from '../../cluster/state/state.js';
-import { hasTexts } from '../../cluster/state/tasks/inputs-on-disk.js';
-import { PACK_BUDGET_BYTES, PackBudget } from '../../cluster/state/tasks/pack-budget.js';
-import type { TaskId } from '../../model/ids.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { hasTexts } from '../../cluster/state/tasks/inputs-on-disk.ts';
+import { PACK_BUDGET_BYTES, PackBudget } from '../../cluster/state/tasks/pack-budget.ts';
+import type { TaskId } from '../../model/ids.ts';
 
 /** The limit of a batch, which is one value on disk and one part of a message. */
 export const MAX_BATCH_BYTES = 1 << 20;

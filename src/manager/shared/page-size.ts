@@ -3,9 +3,9 @@
  * returns it. A view may contain compressed *payloads* (inputs and results), whose `length`
  * declares their expanded size.
  */
-import type { SerializedValue } from '../../model/tasks/payload.js';
-import { decodeToJson, findHolders } from '../../shared/payload.js';
-import { countCharacters, measureJson } from './json-size.js';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
+import { decodeToJson, findHolders } from '../../shared/payload.ts';
+import { countCharacters, measureJson } from './json-size.ts';
 
 /**
  * A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and

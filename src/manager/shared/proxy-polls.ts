@@ -1,4 +1,4 @@
-import type { MonotonicTime } from '../../model/time.js';
+import type { MonotonicTime } from '../../model/time.ts';
 
 /**
  * A proxy that has not fetched its routes for this long has stopped updating. The limit is well

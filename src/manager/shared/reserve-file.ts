@@ -7,17 +7,17 @@ import { execFile } from 'node:child_process';
 import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { Compactor } from '../../../storage/compactor.js';
-import { DATABASE, RESERVE } from '../../../storage/directory.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import type { Compactor } from '../../../storage/compactor.ts';
+import { DATABASE, RESERVE } from '../../../storage/directory.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 import {
   type DiskLevel,
   type DiskSpace,
   getDiskThresholds,
   isAtLeast,
   reserveBytes,
-} from './disk-space.js';
+} from './disk-space.ts';
 
 /** The reserve file is created after this delay, so that short-lived managers never write one. */
 const RESERVE_AFTER_MS = 10_000;

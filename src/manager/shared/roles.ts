@@ -5,19 +5,19 @@
  * If the managers require no tokens, the caller is null or undefined, and passes every check.
  */
 
-import type { TaskSnapshot } from '../../cluster/queries/views.js';
-import { HIDDEN } from '../../model/access/credentials.js';
+import type { TaskSnapshot } from '../../cluster/queries/views.ts';
+import { HIDDEN } from '../../model/access/credentials.ts';
 import {
   allows,
   findDenial,
   type RequiredRole,
   type Rights,
-} from '../../model/access/permissions.js';
-import { inScope, scopeOf } from '../../model/access/scope.js';
-import { ANONYMOUS_ACTOR } from '../../model/event.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { Route } from '../../protocol/routes/route.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+} from '../../model/access/permissions.ts';
+import { inScope, scopeOf } from '../../model/access/scope.ts';
+import { ANONYMOUS_ACTOR } from '../../model/event.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { Route } from '../../protocol/routes/route.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
 
 export interface Caller extends Rights {
   /** The name of the token, or the owner of the certificate. */

@@ -1,4 +1,4 @@
-import { CodecError } from '../../cluster/codec/bytes.js';
+import { CodecError } from '../../cluster/codec/bytes.ts';
 
 /** A newer build wrote data that this one cannot read. The data was not changed. */
 export class TooOldError extends Error {

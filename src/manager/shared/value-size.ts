@@ -1,7 +1,7 @@
-import { MAX_JSON_DEPTH } from '../../model/task.js';
-import type { SerializedValue } from '../../model/tasks/payload.js';
-import { acceptValue, limitedBytes } from '../../shared/payload.js';
-import { countCharacters, measureJson } from './json-size.js';
+import { MAX_JSON_DEPTH } from '../../model/task.ts';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
+import { acceptValue, limitedBytes } from '../../shared/payload.ts';
+import { countCharacters, measureJson } from './json-size.ts';
 
 export type MeasuredValue =
   /** `bytes` is at least the size of `payload` in the log or a record, as JSON or as bytes. */

@@ -1,8 +1,8 @@
-import { findLastBackup, isBackupOverdue, listBackedUp } from '../../cluster/queries/backups.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { isUndeclared, type VolumeBackups } from '../../model/backups/volumes.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
+import { findLastBackup, isBackupOverdue, listBackedUp } from '../../cluster/queries/backups.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { isUndeclared, type VolumeBackups } from '../../model/backups/volumes.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.ts';
 
 /**
  * The backup status of each volume whose definition has the field `backup`, by the volume's name.

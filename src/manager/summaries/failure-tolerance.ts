@@ -1,7 +1,7 @@
-import type { ServerId } from '../../../raft/ids.js';
-import { majority } from '../../../raft/quorum.js';
-import { type Connectivity, canHaveLeader } from '../membership/connectivity.js';
-import type { Replica } from '../replica/replica.js';
+import type { ServerId } from '../../../raft/ids.ts';
+import { majority } from '../../../raft/quorum.ts';
+import { type Connectivity, canHaveLeader } from '../membership/connectivity.ts';
+import type { Replica } from '../replica/replica.ts';
 
 /** A manager whose disk hangs or is full still answers heartbeats, but falls behind the log. */
 const MAX_LAG_MS = 10_000;

@@ -1,8 +1,8 @@
-import { ALL_SERVICES, ALL_TASKS } from '../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/access/scope.js';
-import { toWallTime } from '../../model/dates.js';
-import type { PausesResponse } from '../../protocol/schemas/cluster.js';
+import { ALL_SERVICES, ALL_TASKS } from '../../cluster/state/queues/paused.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../model/access/scope.ts';
+import { toWallTime } from '../../model/dates.ts';
+import type { PausesResponse } from '../../protocol/schemas/cluster.ts';
 
 /**
  * The paused queues of a scope. `paused` maps the names of queues to times, and has two special

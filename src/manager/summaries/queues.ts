@@ -1,16 +1,16 @@
-import { collectQueueNames, queueView } from '../../cluster/queries/queues/queues.js';
-import type { QueueEntry } from '../../cluster/state/entries.js';
-import { isQueuePaused } from '../../cluster/state/queues/shared-limits.js';
-import type { ClusterState, TaskCounts } from '../../cluster/state/state.js';
-import { EVERYTHING, inScope, type Scope } from '../../model/access/scope.js';
-import { isFailing, isFull, type RateLimit } from '../../model/queue.js';
-import { burstOf, isQuota } from '../../model/queues/rate-limit.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { QueueSummary } from '../../protocol/schemas/overview.js';
-import type { QueueActivityView, QueueView } from '../../protocol/schemas/queues.js';
-import { createCauseContext } from '../../scheduler/explain/pending-reason.js';
-import { findBottleneck } from '../leadership/queues/bottleneck.js';
-import type { Replica } from '../replica/replica.js';
+import { collectQueueNames, queueView } from '../../cluster/queries/queues/queues.ts';
+import type { QueueEntry } from '../../cluster/state/entries.ts';
+import { isQueuePaused } from '../../cluster/state/queues/shared-limits.ts';
+import type { ClusterState, TaskCounts } from '../../cluster/state/state.ts';
+import { EVERYTHING, inScope, type Scope } from '../../model/access/scope.ts';
+import { isFailing, isFull, type RateLimit } from '../../model/queue.ts';
+import { burstOf, isQuota } from '../../model/queues/rate-limit.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { QueueSummary } from '../../protocol/schemas/overview.ts';
+import type { QueueActivityView, QueueView } from '../../protocol/schemas/queues.ts';
+import { createCauseContext } from '../../scheduler/explain/pending-reason.ts';
+import { findBottleneck } from '../leadership/queues/bottleneck.ts';
+import type { Replica } from '../replica/replica.ts';
 
 const MAX_LISTED_QUEUES = 10;
 /** A queue is late if a due task has waited this long, or will have to because of a rate limit. */

@@ -2,18 +2,18 @@
  * What the diffs and views of a service say about its secrets. Each version of a service *pins* the
  * version numbers of its secrets. Only names and those numbers are shown, and never a value.
  */
-import { listOutdatedSecrets } from '../../cluster/queries/services/secrets.js';
-import { isSame } from '../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../cluster/state/state.js';
+import { listOutdatedSecrets } from '../../cluster/queries/services/secrets.ts';
+import { isSame } from '../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
 import {
   isSecretId,
   listChangedPins,
   type SecretPins,
   toSecretArguments,
   toSecretName,
-} from '../../model/secret.js';
-import { getVersion, type Service } from '../../model/service.js';
-import { shell } from '../../model/text/shell.js';
+} from '../../model/secret.ts';
+import { getVersion, type Service } from '../../model/service.ts';
+import { shell } from '../../model/text/shell.ts';
 
 const formatNames = (ids: readonly string[]): string => ids.map(toSecretName).join(', ');
 

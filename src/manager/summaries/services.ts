@@ -1,26 +1,26 @@
-import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.js';
-import { findDraining } from '../../cluster/queries/services/draining.js';
-import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { isWithin, type Scope } from '../../model/access/scope.js';
-import { toWallTime } from '../../model/dates.js';
+import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.ts';
+import { findDraining } from '../../cluster/queries/services/draining.ts';
+import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { isWithin, type Scope } from '../../model/access/scope.ts';
+import { toWallTime } from '../../model/dates.ts';
 import {
   getVersion,
   type InstanceFailure,
   isRollingOut,
   type RolloutFailure,
   type Service,
-} from '../../model/service.js';
-import { isIncompatible } from '../../model/services/probation.js';
-import { summarizeError } from '../../model/tasks/error-text.js';
-import type { ServiceSummary } from '../../protocol/schemas/services.js';
+} from '../../model/service.ts';
+import { isIncompatible } from '../../model/services/probation.ts';
+import { summarizeError } from '../../model/tasks/error-text.ts';
+import type { ServiceSummary } from '../../protocol/schemas/services.ts';
 import {
   ADVICE_FOR_GOOD_RELEASE,
   ADVICE_FOR_INCOMPATIBLE_RELEASE,
-} from '../../protocol/text/probation.js';
-import { findObstacle } from '../../scheduler/services/obstacles.js';
-import type { Replica } from '../replica/replica.js';
-import { describeSecretFailure, listRotatedSecrets } from './secret-notes.js';
+} from '../../protocol/text/probation.ts';
+import { findObstacle } from '../../scheduler/services/obstacles.ts';
+import type { Replica } from '../replica/replica.ts';
+import { describeSecretFailure, listRotatedSecrets } from './secret-notes.ts';
 
 /** The part of a service's summary that says how the service is doing. */
 export type ServiceStatus = Pick<

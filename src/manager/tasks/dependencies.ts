@@ -5,17 +5,17 @@
  */
 
 import { createHash } from 'node:crypto';
-import { toStoredValue, toTemplateInput } from '../../cluster/codec/payload.js';
-import { toTemplate } from '../../cluster/commands/workflows/check-submit.js';
+import { toStoredValue, toTemplateInput } from '../../cluster/codec/payload.ts';
+import { toTemplate } from '../../cluster/commands/workflows/check-submit.ts';
 import {
   BYTES_PER_WORK_UNIT,
   MAX_WORK_PER_BATCH,
-} from '../../cluster/commands/workflows/end-tasks.js';
-import { toCanonicalJson } from '../../cluster/state/comparable-records.js';
-import { isInOrderedGroup } from '../../cluster/state/queues/table.js';
-import { partsOf } from '../../model/access/scope.js';
-import { type TaskId, taskId } from '../../model/ids.js';
-import { queueOf } from '../../model/queue.js';
+} from '../../cluster/commands/workflows/end-tasks.ts';
+import { toCanonicalJson } from '../../cluster/state/comparable-records.ts';
+import { isInOrderedGroup } from '../../cluster/state/queues/table.ts';
+import { partsOf } from '../../model/access/scope.ts';
+import { type TaskId, taskId } from '../../model/ids.ts';
+import { queueOf } from '../../model/queue.ts';
 import {
   type Dependency,
   type FullSpec,
@@ -24,21 +24,21 @@ import {
   type TaskSpecOptions,
   WORKFLOW_RUN,
   type WorkflowSpec,
-} from '../../model/task.js';
-import type { SerializedValue } from '../../model/tasks/payload.js';
-import { createSpec, optionsOf, withOptions } from '../../model/tasks/spec.js';
+} from '../../model/task.ts';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
+import { createSpec, optionsOf, withOptions } from '../../model/tasks/spec.ts';
 import {
   arraySize,
   dependencyId,
   MAX_ARRAY_SIZE,
   MAX_EARLIER_DEPENDENCIES,
-} from '../../model/workflow.js';
-import { countCombinations, toVariableText } from '../../model/workflow-parameters.js';
-import type { FieldPath, FieldProblem } from '../../protocol/errors.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { acceptValue, identify } from '../../shared/payload.js';
-import type { Replica } from '../replica/replica.js';
-import type { Caller } from '../shared/roles.js';
+} from '../../model/workflow.ts';
+import { countCombinations, toVariableText } from '../../model/workflow-parameters.ts';
+import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import { acceptValue, identify } from '../../shared/payload.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { Caller } from '../shared/roles.ts';
 
 export const MAX_ID_LENGTH = 128;
 

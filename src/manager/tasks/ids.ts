@@ -1,7 +1,7 @@
 import { v7 } from 'uuid';
-import { type TaskId, taskId } from '../../model/ids.js';
-import type { Clock } from '../../shared/clock.js';
-import { type Random, uuidBytes } from '../../shared/random.js';
+import { type TaskId, taskId } from '../../model/ids.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { type Random, uuidBytes } from '../../shared/random.ts';
 
 /**
  * Creates ids for tasks without one: UUID v7 (RFC 9562), in increasing order. The random part is

@@ -2,13 +2,13 @@
  * A new job may write to a directory that a service writes to only if the job's mount says `shared`
  * (docs/decisions/services.md#jobs-and-mounts).
  */
-import { isWithin } from '../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { canSee, inScope, type Scope } from '../../model/access/scope.js';
-import type { ManifestPart } from '../../model/command.js';
-import { getVersion } from '../../model/service.js';
-import type { TaskSpec } from '../../model/task.js';
-import { workflowOf } from '../../model/workflow.js';
+import { isWithin } from '../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { canSee, inScope, type Scope } from '../../model/access/scope.ts';
+import type { ManifestPart } from '../../model/command.ts';
+import { getVersion } from '../../model/service.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { workflowOf } from '../../model/workflow.ts';
 
 /** A task as it is requested or stored. */
 interface Mounter {

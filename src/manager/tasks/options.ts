@@ -3,8 +3,8 @@
  *
  * A row describes one option: its syntax, its default, and the cluster version that it needs.
  */
-import { findGatedOption } from '../../cluster/commands/cluster-version.js';
-import { listTmpfsTargets } from '../../model/options/engine.js';
+import { findGatedOption } from '../../cluster/commands/cluster-version.ts';
+import { listTmpfsTargets } from '../../model/options/engine.ts';
 import {
   findProblem,
   type Problem,
@@ -12,17 +12,17 @@ import {
   storeOptions,
   type Values,
   versionsOf,
-} from '../../model/options/option.js';
-import { ROWS_BY_RUN_TYPE } from '../../model/options/run.js';
-import { REQUEST_ROWS } from '../../model/options/task.js';
-import { TASK_OPTIONS } from '../../model/task.js';
-import { toMilliseconds } from '../../model/text/durations.js';
-import { toVolumeVariable } from '../../model/volume.js';
-import { fieldError, QuorateError } from '../../protocol/errors.js';
-import { type DurationField, REQUEST_DURATIONS } from '../../protocol/schemas/common.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import type { Replica } from '../replica/replica.js';
-import { formatTooEarly } from '../shared/errors.js';
+} from '../../model/options/option.ts';
+import { ROWS_BY_RUN_TYPE } from '../../model/options/run.ts';
+import { REQUEST_ROWS } from '../../model/options/task.ts';
+import { TASK_OPTIONS } from '../../model/task.ts';
+import { toMilliseconds } from '../../model/text/durations.ts';
+import { toVolumeVariable } from '../../model/volume.ts';
+import { fieldError, QuorateError } from '../../protocol/errors.ts';
+import { type DurationField, REQUEST_DURATIONS } from '../../protocol/schemas/common.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { Replica } from '../replica/replica.ts';
+import { formatTooEarly } from '../shared/errors.ts';
 
 /** Whether the request is debounced by its unique key. */
 export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>

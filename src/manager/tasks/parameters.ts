@@ -3,17 +3,17 @@
  * from the matrix of an array.
  */
 
-import { MAX_KEY_CHARS } from '../../model/options/task.js';
-import type { ParameterValues } from '../../model/task.js';
+import { MAX_KEY_CHARS } from '../../model/options/task.ts';
+import type { ParameterValues } from '../../model/task.ts';
 import {
   COMMAND_FIELDS,
   type FillableRun,
   fillText,
   listReferences,
-} from '../../model/workflow-parameters.js';
-import type { FieldPath, FieldProblem } from '../../protocol/errors.js';
-import { validateImageName } from '../../protocol/image-name.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+} from '../../model/workflow-parameters.ts';
+import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
+import { validateImageName } from '../../protocol/image-name.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
 
 /** Matches values that a shell would not split, expand or run. */
 const PLAIN_VALUE = /^[\p{L}\p{N}_@%+=:,./-]*$/u;

@@ -1,36 +1,36 @@
 /** Checks the request for a task, and converts that request into the task that is stored. */
 
-import { toStoredValue } from '../../cluster/codec/payload.js';
-import { findGatedOption } from '../../cluster/commands/cluster-version.js';
-import { specFromRequest } from '../../cluster/commands/tasks/spec.js';
-import { scopeOf } from '../../model/access/scope.js';
-import { getCorrectedMs, toOptionTime } from '../../model/dates.js';
-import type { TaskId } from '../../model/ids.js';
-import { type FullSpec, hasDates, MAX_JSON_DEPTH, type ParameterValues } from '../../model/task.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../model/tasks/attempts.js';
-import { compressedBytes } from '../../model/tasks/payload-size.js';
-import { withOptions } from '../../model/tasks/spec.js';
-import { stringifyJson } from '../../model/util/json-numbers.js';
-import { MAX_WORKFLOW_BYTES } from '../../model/workflow.js';
-import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { encodeText, isInline, limitedBytes } from '../../shared/payload.js';
-import type { Replica } from '../replica/replica.js';
-import { formatTooEarly } from '../shared/errors.js';
-import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../shared/json-size.js';
-import { type Caller, checkRunPermission } from '../shared/roles.js';
+import { toStoredValue } from '../../cluster/codec/payload.ts';
+import { findGatedOption } from '../../cluster/commands/cluster-version.ts';
+import { specFromRequest } from '../../cluster/commands/tasks/spec.ts';
+import { scopeOf } from '../../model/access/scope.ts';
+import { getCorrectedMs, toOptionTime } from '../../model/dates.ts';
+import type { TaskId } from '../../model/ids.ts';
+import { type FullSpec, hasDates, MAX_JSON_DEPTH, type ParameterValues } from '../../model/task.ts';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../model/tasks/attempts.ts';
+import { compressedBytes } from '../../model/tasks/payload-size.ts';
+import { withOptions } from '../../model/tasks/spec.ts';
+import { stringifyJson } from '../../model/util/json-numbers.ts';
+import { MAX_WORKFLOW_BYTES } from '../../model/workflow.ts';
+import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import { encodeText, isInline, limitedBytes } from '../../shared/payload.ts';
+import type { Replica } from '../replica/replica.ts';
+import { formatTooEarly } from '../shared/errors.ts';
+import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../shared/json-size.ts';
+import { type Caller, checkRunPermission } from '../shared/roles.ts';
 import {
   countOrderedWork,
   hasLinks,
   validateLinks,
   validateOrderedWork,
   withLinks,
-} from './dependencies.js';
-import type { TaskIds } from './ids.js';
-import { findMountConflict } from './mount-writers.js';
-import { timeMs, validateTaskOptions } from './options.js';
-import { validateReferences } from './parameters.js';
-import { validateRun } from './validate-run.js';
+} from './dependencies.ts';
+import type { TaskIds } from './ids.ts';
+import { findMountConflict } from './mount-writers.ts';
+import { timeMs, validateTaskOptions } from './options.ts';
+import { validateReferences } from './parameters.ts';
+import { validateRun } from './validate-run.ts';
 
 /** The nesting levels that a request adds around the task's input. */
 const REQUEST_LEVELS = 2;

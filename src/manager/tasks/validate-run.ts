@@ -3,8 +3,8 @@
  * rejected when it is submitted, instead of failing on a worker.
  */
 
-import type { FieldPath, FieldProblem } from '../../protocol/errors.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
+import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
 
 export function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
   const invalid = (path: FieldPath, reason: string) => ({ path: ['run', ...path], reason });

@@ -3,8 +3,8 @@
  * certificate authorities (CAs), and the owners of node names. permissions.ts has the rules.
  */
 
-import type { NodeId } from '../ids.js';
-import type { WallTime } from '../time.js';
+import type { NodeId } from '../ids.ts';
+import type { WallTime } from '../time.ts';
 
 /** Each role up to `admin` includes those before it. `worker` and `manager` only allow joining. */
 export const ROLES = [

@@ -1,8 +1,8 @@
 /* Who may do what. The API, `apply` and the dashboard all ask these functions. */
 
-import { listSecretIds, toSecretOwner } from '../secret.js';
-import type { Role } from './credentials.js';
-import { findOutOfScope, inScope, runsOnlyHandlers, toScope } from './scope.js';
+import { listSecretIds, toSecretOwner } from '../secret.ts';
+import type { Role } from './credentials.ts';
+import { findOutOfScope, inScope, runsOnlyHandlers, toScope } from './scope.ts';
 
 /**
  * What a route needs (protocol/routes/route.ts). `anybody` needs no token, `known` accepts every

@@ -3,8 +3,8 @@
  * `mail*` can see and submit tasks in `mail` and `mail-bulk`, but not in `billing`.
  */
 
-import { queueOf } from '../queue.js';
-import type { TaskLinks, WorkflowSpec } from '../task.js';
+import { queueOf } from '../queue.ts';
+import type { TaskLinks, WorkflowSpec } from '../task.ts';
 
 /** The scope of a token without limits, and of the cluster's own work, such as its metrics. */
 export const EVERYTHING = 'everything' as const;

@@ -2,7 +2,7 @@
  * Backups in an S3-compatible store (docs/decisions/operations.md#backups). The code that talks to
  * the store is in src/backups.
  */
-import type { ClusterTime, WallTime } from '../time.js';
+import type { ClusterTime, WallTime } from '../time.ts';
 
 /**
  * `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store

@@ -1,9 +1,9 @@
 /* Backups and restores of volumes. cluster/commands/backups/volumes.ts describes how they work. */
 
-import type { NodeId, TaskId } from '../ids.js';
-import type { Task } from '../task.js';
-import type { ClusterTime, WallTime } from '../time.js';
-import type { Collapse, Retention, StoredBackup } from './store.js';
+import type { NodeId, TaskId } from '../ids.ts';
+import type { Task } from '../task.ts';
+import type { ClusterTime, WallTime } from '../time.ts';
+import type { Collapse, Retention, StoredBackup } from './store.ts';
 
 export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
 /** For how long a volume's old backup outlives the backups that are forced (`keepsOldUntil`). */

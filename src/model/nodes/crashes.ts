@@ -4,7 +4,7 @@
  * the times that the same worker has started again without having announced a shutdown.
  */
 
-import type { ClusterTime } from '../time.js';
+import type { ClusterTime } from '../time.ts';
 
 export interface NodeCrashes {
   /** All crashes since the node was added to the registry. */

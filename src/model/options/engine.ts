@@ -4,9 +4,9 @@
  * `--grant`.
  */
 
-import { shell } from '../text/shell.js';
-import { option, type Values, type ValueType } from './option.js';
-import { adjust, boolean, list, type MapOf, map, sortedKeys, text } from './types.js';
+import { shell } from '../text/shell.ts';
+import { option, type Values, type ValueType } from './option.ts';
+import { adjust, boolean, list, type MapOf, map, sortedKeys, text } from './types.ts';
 
 const CAPABILITY = '[A-Za-z_]{3,32}';
 const DEVICE = '/dev/[^:\\s]{1,255}';

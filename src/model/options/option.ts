@@ -5,7 +5,7 @@
  * the request to its stored form, and to show the options. README.md has an example.
  */
 
-import type { ClusterTime } from '../time.js';
+import type { ClusterTime } from '../time.ts';
 
 /** A JSON Schema as plain data, so that a command can read the rows without loading TypeBox. */
 export type Schema = { readonly [keyword: string]: unknown };

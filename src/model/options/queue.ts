@@ -1,5 +1,5 @@
 /** The settings of a queue, with one row for each setting (README.md). */
-import { formatExactDuration } from '../text/durations.js';
+import { formatExactDuration } from '../text/durations.ts';
 import {
   defaultsOf,
   having,
@@ -12,8 +12,8 @@ import {
   type TimeFormatter,
   type Values,
   type ValueType,
-} from './option.js';
-import { TASK_ROWS } from './task.js';
+} from './option.ts';
+import { TASK_ROWS } from './task.ts';
 import {
   boolean,
   duration,
@@ -26,7 +26,7 @@ import {
   number,
   object,
   viewSchemaOf,
-} from './types.js';
+} from './types.ts';
 
 /** Changes to some of these settings. null restores a default. */
 export type Patch<Table extends Rows> = {

@@ -1,7 +1,7 @@
 /** The options of programs and containers: the fields of a task's `run`. */
 
-import { ENGINE_ROWS } from './engine.js';
-import { type InputOf, option, type ValueType } from './option.js';
+import { ENGINE_ROWS } from './engine.ts';
+import { type InputOf, option, type ValueType } from './option.ts';
 import {
   adjust,
   boolean,
@@ -14,8 +14,8 @@ import {
   size,
   sortedKeys,
   text,
-} from './types.js';
-import { ULIMITS } from './ulimits.js';
+} from './types.ts';
+import { ULIMITS } from './ulimits.ts';
 
 export const WORDS = list(text({ maxLength: 131_072 }), 4096);
 const ABSOLUTE_PATH = text({ pattern: '^/', maxLength: 4096 });

@@ -2,9 +2,9 @@
  * The options of a schedule itself. The tasks of a schedule have the options in task.ts, except for
  * the options that are points in time.
  */
-import { lacking, option } from './option.js';
-import { REQUEST_ROWS } from './task.js';
-import { duration, oneOf, text, time } from './types.js';
+import { lacking, option } from './option.ts';
+import { REQUEST_ROWS } from './task.ts';
+import { duration, oneOf, text, time } from './types.ts';
 
 export const SCHEDULE_ROWS = {
   cron: option(text({ maxLength: 256 }), {

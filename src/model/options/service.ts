@@ -1,8 +1,8 @@
 /** The options for a service's updates and health checks, and the options shared with tasks. */
-import { having, option } from './option.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.js';
-import { TASK_ROWS } from './task.js';
-import { adjust, boolean, duration, integer, map, object, sortedKeys, text } from './types.js';
+import { having, option } from './option.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.ts';
+import { TASK_ROWS } from './task.ts';
+import { adjust, boolean, duration, integer, map, object, sortedKeys, text } from './types.ts';
 
 export const MAX_REPLICAS = 10_000;
 const INSTANCES = integer(0, MAX_REPLICAS);

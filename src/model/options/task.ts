@@ -1,8 +1,8 @@
 /** The options of a task. README.md says how to add one. */
 
-import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN, VOLUME_NAME_PATTERN } from '../ids.js';
-import { MAX_LEASE_DURATION_MS } from '../tasks/lease.js';
-import { formatExactDuration } from '../text/durations.js';
+import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN, VOLUME_NAME_PATTERN } from '../ids.ts';
+import { MAX_LEASE_DURATION_MS } from '../tasks/lease.ts';
+import { formatExactDuration } from '../text/durations.ts';
 import {
   formatOptions,
   having,
@@ -10,8 +10,8 @@ import {
   option,
   type TimeFormatter,
   type Values,
-} from './option.js';
-import { ROWS_BY_RUN_TYPE } from './run.js';
+} from './option.ts';
+import { ROWS_BY_RUN_TYPE } from './run.ts';
 import {
   adjust,
   boolean,
@@ -30,7 +30,7 @@ import {
   sortedKeys,
   text,
   time,
-} from './types.js';
+} from './types.ts';
 
 const LABEL_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$';
 export const LABEL = text({ minLength: 1, maxLength: 128, pattern: LABEL_PATTERN });

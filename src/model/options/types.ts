@@ -4,10 +4,10 @@
  * `list(duration({ max: '1h' }), 8)` accepts `['90s']`, and stores `[90000]`.
  */
 
-import { ID_PATTERN } from '../ids.js';
-import { PREVIEW } from '../stability.js';
-import { formatExactDuration, toMilliseconds } from '../text/durations.js';
-import type { ClusterTime } from '../time.js';
+import { ID_PATTERN } from '../ids.ts';
+import { PREVIEW } from '../stability.ts';
+import { formatExactDuration, toMilliseconds } from '../text/durations.ts';
+import type { ClusterTime } from '../time.ts';
 import {
   documentRow,
   findProblem,
@@ -24,7 +24,7 @@ import {
   type Trait,
   type Values,
   type ValueType,
-} from './option.js';
+} from './option.ts';
 
 const asGiven = <Value>(value: Value): Value => value;
 

@@ -1,6 +1,6 @@
 /** The resource limits of a container (getrlimit(2)), as Compose writes them. */
-import { option, type ValueType } from './option.js';
-import { adjust, integer, type MapOf, map, object, sortedKeys } from './types.js';
+import { option, type ValueType } from './option.ts';
+import { adjust, integer, type MapOf, map, object, sortedKeys } from './types.ts';
 
 export const ULIMIT_PATTERN =
   '^(core|cpu|data|fsize|locks|memlock|msgqueue|nice|nofile|nproc|rss|rtprio|rttime|sigpending|stack)$';

@@ -19,8 +19,8 @@
  * A bucket that is null has seen no start. Reasons: docs/decisions/tasks.md#queues-and-groups.
  */
 
-import type { RateBucket, RateLimit, StartLimits, TokenBucket } from '../queue.js';
-import type { ClusterTime } from '../time.js';
+import type { RateBucket, RateLimit, StartLimits, TokenBucket } from '../queue.ts';
+import type { ClusterTime } from '../time.ts';
 import {
   addStarts,
   countStarts,
@@ -29,7 +29,7 @@ import {
   regroupStarts,
   windowOpensAt,
   withoutExpired,
-} from './rate-window.js';
+} from './rate-window.ts';
 
 const QUOTA_SPREAD_MS = 60_000;
 const MAX_CATCH_UP_MS = 50;

@@ -9,8 +9,8 @@
  * little too long, but never too briefly.
  */
 
-import type { RateLimit } from '../queue.js';
-import type { ClusterTime } from '../time.js';
+import type { RateLimit } from '../queue.ts';
+import type { ClusterTime } from '../time.ts';
 
 export type RateWindow = readonly number[];
 

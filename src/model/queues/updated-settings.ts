@@ -12,7 +12,7 @@
  * limit of each group. The updates are always a part of the queue's settings, and so never larger.
  */
 
-import { QUEUE_SETTINGS, type QueuePatch, type QueueSettings } from '../queue.js';
+import { QUEUE_SETTINGS, type QueuePatch, type QueueSettings } from '../queue.ts';
 
 /** The updates after an update with these changes. Null stands for none. */
 export const addUpdates = (updates: QueuePatch | null, changes: QueuePatch): QueuePatch | null =>

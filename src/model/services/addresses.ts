@@ -1,5 +1,5 @@
 /* How services find each other: by host name, or by reference (docs/guides/networks.md). */
-import type { ClusterTime } from '../time.js';
+import type { ClusterTime } from '../time.ts';
 
 /** The host name of a service with one replica and a static port. */
 export interface HostEntry {

@@ -5,14 +5,14 @@
  * because a refusal would save nothing, and could block an urgent update.
  */
 
-import { listTmpfsTargets } from '../options/engine.js';
+import { listTmpfsTargets } from '../options/engine.ts';
 import {
   type InstanceTemplate,
   isGoingBack,
   type Service,
   type ServiceVersion,
-} from '../service.js';
-import { volumesOf } from '../volume.js';
+} from '../service.ts';
+import { volumesOf } from '../volume.ts';
 
 export const MAX_IMAGE_VOLUMES = 8;
 export const MAX_IMAGE_VOLUME_CHARS = 128;

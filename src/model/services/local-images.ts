@@ -4,8 +4,8 @@
  * first image that the version has used there. In place of a digest, workers send and receive
  * `local:` followed by the engine's id of the image.
  */
-import type { NodeId } from '../ids.js';
-import type { ServiceVersion } from '../service.js';
+import type { NodeId } from '../ids.ts';
+import type { ServiceVersion } from '../service.ts';
 
 export const LOCAL_IMAGE_PREFIX = 'local:';
 export const IMAGE_PIN_PATTERN = '^(local:)?sha256:[0-9a-f]{64}$';

@@ -10,7 +10,7 @@
  * After the managers have changed, applying the file therefore gives another template, so the
  * instances that know only the old managers are replaced.
  */
-import { COMMAND_FIELDS } from '../workflow-parameters.js';
+import { COMMAND_FIELDS } from '../workflow-parameters.ts';
 
 export const MANAGERS_VARIABLE = '${cluster.managers}';
 /** The variable, or its escape `$${cluster.managers}`. */

@@ -59,8 +59,8 @@
  * may run. Reasons: docs/decisions/services.md#probation.
  */
 
-import type { Epoch, TaskId } from '../ids.js';
-import type { ClusterTime } from '../time.js';
+import type { Epoch, TaskId } from '../ids.ts';
+import type { ClusterTime } from '../time.ts';
 
 export const SUCCESSES_TO_PASS = 3;
 export const STRIKES_TO_FAIL = 6;

@@ -4,7 +4,7 @@
  * instance, so that no job can take them.
  */
 
-import type { NodeId } from '../ids.js';
+import type { NodeId } from '../ids.ts';
 
 /**
  * Amounts of what tasks use on a node, without zeros. The keys are `cpuMillis`, `memoryMiB`,

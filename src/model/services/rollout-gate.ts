@@ -1,4 +1,4 @@
-import type { TaskId } from '../ids.js';
+import type { TaskId } from '../ids.ts';
 
 /** A version of another service. */
 interface AwaitedVersion {

@@ -1,7 +1,7 @@
 /** The route of a service: which requests a proxy sends to it (docs/guides/networks.md#load-balancing). */
 
-import type { ClusterTime } from '../time.js';
-import { getOrCreate } from '../util/multimap.js';
+import type { ClusterTime } from '../time.ts';
+import { getOrCreate } from '../util/multimap.ts';
 
 /**
  * Hosts and path prefixes are inserted into Traefik's rules, so they must not contain characters

@@ -9,10 +9,10 @@
  * starts no tasks, because a handler has postponed it.
  */
 
-import type { SerializedValue } from '../tasks/payload.js';
-import { formatFirst } from '../text/counts.js';
-import type { ClusterTime } from '../time.js';
-import type { Segment } from './stream.js';
+import type { SerializedValue } from '../tasks/payload.ts';
+import { formatFirst } from '../text/counts.ts';
+import type { ClusterTime } from '../time.ts';
+import type { Segment } from './stream.ts';
 
 /** How many steps and waits a handler may call. */
 export const MAX_STEPS = 10_000;

@@ -12,11 +12,11 @@
  * signal, so that its value may be incomplete.
  */
 
-import type { Epoch, Revision, TaskId } from '../ids.js';
-import type { SerializedValue } from '../tasks/payload.js';
-import type { ClusterTime } from '../time.js';
-import type { AbortedStepsChoice, CheckpointValue, HistoryEntry, WaitKind } from './history.js';
-import type { StoredSegment, StreamedTry, StreamHeader } from './stream.js';
+import type { Epoch, Revision, TaskId } from '../ids.ts';
+import type { SerializedValue } from '../tasks/payload.ts';
+import type { ClusterTime } from '../time.ts';
+import type { AbortedStepsChoice, CheckpointValue, HistoryEntry, WaitKind } from './history.ts';
+import type { StoredSegment, StreamedTry, StreamHeader } from './stream.ts';
 
 /** The part of a history that is in the record of its task. Its size is constant. */
 export const NEW_HISTORY = {

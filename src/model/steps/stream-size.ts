@@ -1,7 +1,7 @@
 /**
  * These functions are not in stream.ts, because the dashboard imports that file and has no Buffer.
  */
-import type { Segment } from './stream.js';
+import type { Segment } from './stream.ts';
 
 /** What a chunk and a segment count towards the limits of a history, in addition to their text. */
 const CHUNK_OVERHEAD_BYTES = 8;

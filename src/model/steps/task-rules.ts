@@ -23,8 +23,8 @@ import {
   type Rule,
   VERSIONS,
   type Versioned,
-} from '../versions.js';
-import type { HistoryHeader } from './stored-history.js';
+} from '../versions.ts';
+import type { HistoryHeader } from './stored-history.ts';
 
 /** An assignment, a write, or the header of a history. */
 interface WithRulesVersion {

@@ -4,10 +4,10 @@
  * changes the state that these functions read.
  */
 
-import type { Attempt, AttemptResult, FinishedState, Task } from '../task.js';
-import { isJob } from '../tasks/kind.js';
-import type { HistoryHeader } from './stored-history.js';
-import { hasTaskRule } from './task-rules.js';
+import type { Attempt, AttemptResult, FinishedState, Task } from '../task.ts';
+import { isJob } from '../tasks/kind.ts';
+import type { HistoryHeader } from './stored-history.ts';
+import { hasTaskRule } from './task-rules.ts';
 
 /**
  * - running: The task is being undone.

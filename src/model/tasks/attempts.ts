@@ -7,10 +7,10 @@
  * two entries for that attempt, which are called its *runs*.
  */
 
-import { hasUndoBegun } from '../steps/undo.js';
-import type { Attempt, AttemptOutcome, Task } from '../task.js';
-import { isJob } from './kind.js';
-import type { Preemption } from './preemption.js';
+import { hasUndoBegun } from '../steps/undo.ts';
+import type { Attempt, AttemptOutcome, Task } from '../task.ts';
+import { isJob } from './kind.ts';
+import type { Preemption } from './preemption.ts';
 
 /** Why the cluster asks a worker to stop an attempt. The attempt counts until it is reported. */
 export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'preempted' | 'timeout';

@@ -11,7 +11,7 @@
  * and is listed and counted under both `retrying` and `backlog`.
  */
 
-import type { PendingReason } from '../queue.js';
+import type { PendingReason } from '../queue.ts';
 
 export const CONDITIONS = ['backlog', 'retrying', 'delayed', 'suspended', 'blocked'] as const;
 export type Condition = (typeof CONDITIONS)[number];

@@ -6,10 +6,10 @@
  * out, because the finished task still holds that key.
  */
 
-import { lacking, type Rows } from '../options/option.js';
-import { ROWS_BY_RUN_TYPE } from '../options/run.js';
-import { REQUEST_ROWS } from '../options/task.js';
-import type { Run, TaskSpecOptions, Unique } from '../task.js';
+import { lacking, type Rows } from '../options/option.ts';
+import { ROWS_BY_RUN_TYPE } from '../options/run.ts';
+import { REQUEST_ROWS } from '../options/task.ts';
+import type { Run, TaskSpecOptions, Unique } from '../task.ts';
 
 type Options = Record<string, unknown>;
 type TaskView = Pick<TaskSpecOptions, 'labels' | 'unique'> & { readonly scheduleId?: string };

@@ -3,7 +3,7 @@
  * pages, and `ErrorGroupTotals` adds up the pages.
  */
 
-import type { SerializedError } from '../task.js';
+import type { SerializedError } from '../task.ts';
 
 export const FINGERPRINT_PATTERN = '^[0-9a-f]{12}$';
 export const isFingerprint = (text: string): boolean => new RegExp(FINGERPRINT_PATTERN).test(text);

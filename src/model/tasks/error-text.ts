@@ -1,5 +1,5 @@
 /** Writes the error of an attempt as text for people. Nothing reads these texts back. */
-import type { AttemptResult, SerializedError, StackFrame } from '../task.js';
+import type { AttemptResult, SerializedError, StackFrame } from '../task.ts';
 
 /** The error of a result: a text, plus structured errors if the worker has reported any. */
 export type ErrorReport = Pick<AttemptResult, 'error' | 'errors'>;

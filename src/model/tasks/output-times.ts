@@ -10,7 +10,7 @@
  * bytes and in milliseconds: `[0, 5000, 8, 20]`. The times come from the node's clock, so the
  * distance in milliseconds is negative if that clock was set back.
  */
-import type { WallTime } from '../time.js';
+import type { WallTime } from '../time.ts';
 
 export interface TimeMark {
   readonly offset: number;

@@ -1,5 +1,5 @@
 /* This is not in payload.ts, because the dashboard imports that file and has no Buffer. */
-import type { SerializedValue } from './payload.js';
+import type { SerializedValue } from './payload.ts';
 
 /** The size of a value as it was sent: still compressed, but without the overhead of base64. */
 export const compressedBytes = (payload: SerializedValue = ''): number =>

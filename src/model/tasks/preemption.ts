@@ -2,7 +2,7 @@
  * Preemption stops a `preemptible` job to make room for more urgent work. The job runs again later.
  */
 
-import type { Epoch } from '../ids.js';
+import type { Epoch } from '../ids.ts';
 
 /** Once a job has been preempted this many times, it is allowed to run to its end. */
 export const MAX_PREEMPTIONS = 3;

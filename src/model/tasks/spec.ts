@@ -8,7 +8,7 @@
  * have their input, labels and headers in memory. `queuedSeq` numbers tasks in order of submission.
  */
 
-import type { TaskId } from '../ids.js';
+import type { TaskId } from '../ids.ts';
 import {
   type FullSpec,
   type FullTask,
@@ -24,8 +24,8 @@ import {
   type TaskSpec,
   type TaskSpecOptions,
   type TaskStatus,
-} from '../task.js';
-import type { StoredValue } from './payload.js';
+} from '../task.ts';
+import type { StoredValue } from './payload.ts';
 
 export type OptionChanges = {
   readonly [Name in keyof StoredOptions]?: StoredOptions[Name] | undefined;

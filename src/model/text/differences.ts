@@ -1,6 +1,6 @@
 /* Shows users what has changed in a definition, as in `replicas: 2 -> 3`. */
 
-import { stringifyJson } from '../util/json-numbers.js';
+import { stringifyJson } from '../util/json-numbers.ts';
 
 /** A field of a definition that has changed. null stands for an absent value. */
 interface Difference {

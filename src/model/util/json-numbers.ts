@@ -12,7 +12,7 @@
  * An integer beyond 2 ** 53 is a bigint if it is written in digits, and a double if it is written
  * with an exponent. So both arrive with their value, and Python gets an `int` or a `float`.
  */
-import { findClosingQuote } from './json-text.js';
+import { findClosingQuote } from './json-text.ts';
 
 /**
  * Counts how often any RawJson has been serialized. If the count rises during JSON.stringify,

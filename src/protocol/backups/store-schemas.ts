@@ -1,8 +1,8 @@
 /* The requests and responses for the S3-compatible store, and for the backups in that store. */
 import { type Static, Type } from 'typebox';
-import { MAX_KEPT, REGION_PATTERN } from '../../model/backups/store.js';
-import { RecoveryKeyBodySchema } from '../schemas/access.js';
-import { Closed, closed, Duration, Nullable } from '../schemas/common.js';
+import { MAX_KEPT, REGION_PATTERN } from '../../model/backups/store.ts';
+import { RecoveryKeyBodySchema } from '../schemas/access.ts';
+import { Closed, closed, Duration, Nullable } from '../schemas/common.ts';
 
 const To = Type.String({ maxLength: 512, description: 's3://BUCKET or s3://BUCKET/PREFIX' });
 const Endpoint = Nullable(

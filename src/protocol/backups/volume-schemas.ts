@@ -4,10 +4,10 @@
  * take.
  */
 import { type Static, Type } from 'typebox';
-import { VOLUME_CONTENTS } from '../../model/backups/volumes.js';
-import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from '../schemas/common.js';
-import { RetentionSchema, StoredBackupSchema } from './store-schemas.js';
+import { VOLUME_CONTENTS } from '../../model/backups/volumes.ts';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.ts';
+import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from '../schemas/common.ts';
+import { RetentionSchema, StoredBackupSchema } from './store-schemas.ts';
 
 const Words = (description: string) =>
   ReadonlyList(Type.String({ maxLength: 8192 }), { minItems: 1, maxItems: 100, description });

@@ -1,9 +1,9 @@
 /* What the leader answers to the steps of a task that backs up or restores volumes. */
-import type { StoredBackup } from '../../model/backups/store.js';
-import type { BackupPolicy, DumpCommands, VolumeContent } from '../../model/backups/volumes.js';
-import type { VolumeRef } from '../../model/volume.js';
-import type { Assignment } from '../schemas/workers.js';
-import type { VolumeStep } from './volume-schemas.js';
+import type { StoredBackup } from '../../model/backups/store.ts';
+import type { BackupPolicy, DumpCommands, VolumeContent } from '../../model/backups/volumes.ts';
+import type { VolumeRef } from '../../model/volume.ts';
+import type { Assignment } from '../schemas/workers.ts';
+import type { VolumeStep } from './volume-schemas.ts';
 
 export type StepOf<Type extends VolumeStep['type']> = Extract<VolumeStep, { type: Type }>;
 

@@ -4,7 +4,7 @@
  * token, and `certificate` accepts the token or certificate of a machine.
  */
 
-import { ADMIN, MANAGER, PUBLIC, type Route } from './route.js';
+import { ADMIN, MANAGER, PUBLIC, type Route } from './route.ts';
 
 const LOGIN = { where: 'leader', role: 'read', scoped: 'allow', internal: true } as const;
 const CERTIFICATE = { where: 'leader', role: 'certificate', scoped: 'filter' } as const;

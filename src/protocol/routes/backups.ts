@@ -1,4 +1,4 @@
-import { ADMIN, CLUSTER_READ, MANAGER, type Route } from './route.js';
+import { ADMIN, CLUSTER_READ, MANAGER, type Route } from './route.ts';
 
 export const backupRoutes = {
   getBackupStore: {

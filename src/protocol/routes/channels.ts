@@ -1,4 +1,4 @@
-import { ADMIN, CLUSTER_READ, type Route } from './route.js';
+import { ADMIN, CLUSTER_READ, type Route } from './route.ts';
 
 export const channelRoutes = {
   listChannels: {

@@ -12,7 +12,7 @@ import {
   PUBLIC,
   READ,
   type Route,
-} from './route.js';
+} from './route.ts';
 
 export const clusterRoutes = {
   getLeader: {

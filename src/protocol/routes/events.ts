@@ -1,4 +1,4 @@
-import { READ, type Route } from './route.js';
+import { READ, type Route } from './route.ts';
 
 export const eventRoutes = {
   listAuditEvents: {

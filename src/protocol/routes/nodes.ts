@@ -1,4 +1,4 @@
-import { CLUSTER_OPERATE, CLUSTER_READ, type Route } from './route.js';
+import { CLUSTER_OPERATE, CLUSTER_READ, type Route } from './route.ts';
 
 /**
  * The calls of workers. They also work over a worker's WebSocket, and with a token that is limited

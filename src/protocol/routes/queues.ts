@@ -1,4 +1,4 @@
-import { LEADER_READ, OPERATE, QUEUE_CONTROL, type Route } from './route.js';
+import { LEADER_READ, OPERATE, QUEUE_CONTROL, type Route } from './route.ts';
 
 export const queueRoutes = {
   pause: {

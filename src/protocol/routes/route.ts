@@ -1,4 +1,4 @@
-import { allows, type RequiredRole, type Rights } from '../../model/access/permissions.js';
+import { allows, type RequiredRole, type Rights } from '../../model/access/permissions.ts';
 
 /**
  * A route of the API. Paths appear only in this folder. The schemas of requests and responses are

@@ -1,4 +1,4 @@
-import { EXECUTE, READ, type Route } from './route.js';
+import { EXECUTE, READ, type Route } from './route.ts';
 
 export const secretRoutes = {
   listSecrets: {

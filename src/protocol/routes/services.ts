@@ -1,4 +1,4 @@
-import { EXECUTE, MANAGER, READ, type Route, SUBMIT } from './route.js';
+import { EXECUTE, MANAGER, READ, type Route, SUBMIT } from './route.ts';
 
 /** Reads by proxies and monitors. */
 const DISCOVERY = { method: 'GET', where: 'any', role: 'metrics', scoped: 'filter' } as const;

@@ -1,4 +1,4 @@
-import { LEADER_READ, OPERATE, READ, type Route, SUBMIT } from './route.js';
+import { LEADER_READ, OPERATE, READ, type Route, SUBMIT } from './route.ts';
 
 /** The routes that change many tasks by a filter. */
 export type BulkRoute = 'cancelTasks' | 'retryTasks' | 'updateTasks' | 'deleteTasks';

@@ -1,4 +1,4 @@
-import { EXECUTE, LEADER_READ, READ, type Route } from './route.js';
+import { EXECUTE, LEADER_READ, READ, type Route } from './route.ts';
 
 export const volumeRoutes = {
   listVolumes: { ...READ, path: '/v1/volumes', summary: 'All volumes, sorted by name' },

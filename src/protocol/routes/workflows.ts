@@ -1,4 +1,4 @@
-import { READ, type Route, SUBMIT } from './route.js';
+import { READ, type Route, SUBMIT } from './route.ts';
 
 export const workflowRoutes = {
   submitWorkflow: {

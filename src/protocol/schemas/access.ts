@@ -1,10 +1,10 @@
 /** The schemas for tokens and certificates. */
 
 import { type Static, Type } from 'typebox';
-import { LEFTOVER_KINDS, LEFTOVER_MOMENTS, ROLES } from '../../model/access/credentials.js';
-import { MAX_SCOPE_PATTERNS } from '../../model/access/scope.js';
-import { HOST_GRANT_PATTERN } from '../../model/services/route.js';
-import { Closed, Duration, Id, Labels, Nullable, QueuePatterns, ReadonlyList } from './common.js';
+import { LEFTOVER_KINDS, LEFTOVER_MOMENTS, ROLES } from '../../model/access/credentials.ts';
+import { MAX_SCOPE_PATTERNS } from '../../model/access/scope.ts';
+import { HOST_GRANT_PATTERN } from '../../model/services/route.ts';
+import { Closed, Duration, Id, Labels, Nullable, QueuePatterns, ReadonlyList } from './common.ts';
 
 const RoleSchema = Type.Enum([...ROLES]);
 const TimeOrNull = Nullable(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }));

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
-import { ALERT_KINDS, type AlertCode } from '../../model/alert-kinds.js';
-import { Nullable } from './common.js';
+import { ALERT_KINDS, type AlertCode } from '../../model/alert-kinds.ts';
+import { Nullable } from './common.ts';
 
 export const AlertSchema = Type.Object({
   code: Type.Unsafe<AlertCode>(Type.Enum(Object.keys(ALERT_KINDS))),

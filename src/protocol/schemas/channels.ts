@@ -1,9 +1,9 @@
 /** The schemas for notification channels, to which alerts are sent. */
 
 import { type Static, Type } from 'typebox';
-import { ALERT_KINDS, type AlertCode } from '../../model/alert-kinds.js';
-import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN } from '../../model/channel.js';
-import { Closed, Duration, Nullable } from './common.js';
+import { ALERT_KINDS, type AlertCode } from '../../model/alert-kinds.ts';
+import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN } from '../../model/channel.ts';
+import { Closed, Duration, Nullable } from './common.ts';
 
 const Codes = (description: string) =>
   Type.Array(Type.Unsafe<AlertCode>(Type.Enum(Object.keys(ALERT_KINDS))), {

@@ -1,8 +1,8 @@
 /** The schemas for the cluster as a whole: its leader, status, pauses and settings. */
 
 import { type Static, Type } from 'typebox';
-import { BackupStoreViewSchema } from '../backups/store-schemas.js';
-import { Closed, closed, Id, Nullable } from './common.js';
+import { BackupStoreViewSchema } from '../backups/store-schemas.ts';
+import { Closed, closed, Id, Nullable } from './common.ts';
 
 /** The id of a cluster and its timeline. Each restore or recovery begins a new timeline. */
 export const ClusterRefSchema = Type.Object({

@@ -4,18 +4,18 @@
  */
 
 import { Type } from 'typebox';
-import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/access/scope.js';
+import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/access/scope.ts';
 import {
   DEVICE_ID_PATTERN,
   DEVICE_KIND_PATTERN,
   ID_PATTERN,
   SECRET_NAME_PATTERN,
-} from '../../model/ids.js';
-import { mapRows } from '../../model/options/option.js';
-import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.js';
-import { duration, gracePeriod, time } from '../../model/options/types.js';
-import type { Resources } from '../../model/task.js';
-import type { FieldPath } from '../errors.js';
+} from '../../model/ids.ts';
+import { mapRows } from '../../model/options/option.ts';
+import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.ts';
+import { duration, gracePeriod, time } from '../../model/options/types.ts';
+import type { Resources } from '../../model/task.ts';
+import type { FieldPath } from '../errors.ts';
 
 export const closed = { additionalProperties: false } as const;
 /** An object that rejects unknown fields. */

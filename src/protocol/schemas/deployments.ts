@@ -1,8 +1,8 @@
 /** The schemas for the deployments of applications (src/model/deployment.ts). */
 
 import { type Static, Type } from 'typebox';
-import { DEPLOYMENT_STATES, FAILURE_CAUSES, KEPT_REASONS } from '../../model/deployment.js';
-import { Closed, Nullable, RequestId } from './common.js';
+import { DEPLOYMENT_STATES, FAILURE_CAUSES, KEPT_REASONS } from '../../model/deployment.ts';
+import { Closed, Nullable, RequestId } from './common.ts';
 
 const DeploymentChangeSchema = Type.Object({
   kind: Type.Enum(['service', 'schedule']),

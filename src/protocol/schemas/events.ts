@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import type { EventAction, EventType } from '../../model/event-types.js';
-import { Id, Nullable } from './common.js';
-import { PreemptorSchema } from './tasks.js';
+import type { EventAction, EventType } from '../../model/event-types.ts';
+import { Id, Nullable } from './common.ts';
+import { PreemptorSchema } from './tasks.ts';
 
 const TextOrNull = Nullable(Type.String());
 

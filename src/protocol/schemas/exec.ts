@@ -4,8 +4,8 @@
  */
 
 import { type Static, Type } from 'typebox';
-import { EXEC_CHUNK_BYTES } from '../exec.js';
-import { Closed, Id, Nullable, ReadonlyList } from './common.js';
+import { EXEC_CHUNK_BYTES } from '../exec.ts';
+import { Closed, Id, Nullable, ReadonlyList } from './common.ts';
 
 const Offset = (description: string) =>
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description });

@@ -4,10 +4,10 @@
  */
 
 import { type Static, Type } from 'typebox';
-import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.js';
-import { MAX_PAGE_BYTES, type RawOutput } from '../log-frames.js';
-import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from './common.js';
-import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
+import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.ts';
+import { MAX_PAGE_BYTES, type RawOutput } from '../log-frames.ts';
+import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from './common.ts';
+import { AttemptResultSchema, TaskStateSchema } from './tasks.ts';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputSegments, outputBase64, outputTimes } = AttemptResultSchema.properties;

@@ -1,7 +1,7 @@
 /** The schemas for managers: their identity, their addresses, and how a manager joins. */
 
 import { type Static, Type } from 'typebox';
-import { Closed, closed, Id, Nullable } from './common.js';
+import { Closed, closed, Id, Nullable } from './common.ts';
 
 /** The HOST:PORT at which other managers reach a manager. */
 const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });

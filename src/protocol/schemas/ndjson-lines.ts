@@ -1,12 +1,12 @@
 /** The lines of the NDJSON responses, for the OpenAPI document. */
 import { type TSchema, Type } from 'typebox';
-import { WORKER_ROWS } from '../../model/options/task.js';
-import { Nullable } from './common.js';
-import { AuditEventSchema } from './events.js';
-import { viewFields } from './options.js';
-import { RunSchema } from './run.js';
-import { VolumeRefSchema } from './volumes.js';
-import { type Assignment, AssignmentFields } from './workers.js';
+import { WORKER_ROWS } from '../../model/options/task.ts';
+import { Nullable } from './common.ts';
+import { AuditEventSchema } from './events.ts';
+import { viewFields } from './options.ts';
+import { RunSchema } from './run.ts';
+import { VolumeRefSchema } from './volumes.ts';
+import { type Assignment, AssignmentFields } from './workers.ts';
 
 const [program, container, handler] = RunSchema.anyOf;
 

@@ -1,8 +1,8 @@
 /** The schemas for nodes: what a worker declares and measures, and what users see. */
 
 import { type Static, Type } from 'typebox';
-import type { NodeUsage } from '../../model/nodes/usage.js';
-import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
+import type { NodeUsage } from '../../model/nodes/usage.ts';
+import { ULIMIT_PATTERN } from '../../model/options/ulimits.ts';
 import {
   closed,
   DeviceIds,
@@ -11,9 +11,9 @@ import {
   QueuePatterns,
   ReadonlyList,
   ResourcesSchema,
-} from './common.js';
-import { HandlerRunTimeSchema } from './task-times.js';
-import { AttemptOutcomeSchema } from './tasks.js';
+} from './common.ts';
+import { HandlerRunTimeSchema } from './task-times.ts';
+import { AttemptOutcomeSchema } from './tasks.ts';
 
 const Allowed = ReadonlyList(Type.String({ maxLength: 4096 }), { maxItems: 10_000 });
 

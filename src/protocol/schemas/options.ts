@@ -6,8 +6,8 @@ import {
   mapRows,
   type Rows,
   type Values,
-} from '../../model/options/option.js';
-import { requestSchemaOf, viewSchemaOf } from '../../model/options/types.js';
+} from '../../model/options/option.ts';
+import { requestSchemaOf, viewSchemaOf } from '../../model/options/types.ts';
 
 /** The options as a request gives them. All are optional. */
 export const requestFields = <Table extends Rows>(rows: Table) =>

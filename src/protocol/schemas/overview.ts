@@ -1,12 +1,12 @@
 /** The schemas for the dashboard's summaries: charts, the first page, and error groups. */
 
 import { type Static, Type } from 'typebox';
-import { AlertsSchema } from './alerts.js';
-import { ClusterViewSchema } from './cluster.js';
-import { Nullable } from './common.js';
-import { ManagerViewSchema } from './managers.js';
-import { QueueViewSchema } from './queues.js';
-import { ErrorChainSchema } from './tasks.js';
+import { AlertsSchema } from './alerts.ts';
+import { ClusterViewSchema } from './cluster.ts';
+import { Nullable } from './common.ts';
+import { ManagerViewSchema } from './managers.ts';
+import { QueueViewSchema } from './queues.ts';
+import { ErrorChainSchema } from './tasks.ts';
 
 const Counts = Type.Array(Type.Integer());
 

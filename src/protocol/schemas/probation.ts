@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
-import { HANDLER_STATES } from '../../model/services/probation.js';
-import { Nullable } from './common.js';
+import { HANDLER_STATES } from '../../model/services/probation.ts';
+import { Nullable } from './common.ts';
 
 const HandlerStateSchema = Type.Object({
   handler: Type.String(),

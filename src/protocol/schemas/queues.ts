@@ -1,12 +1,12 @@
 /** The schemas for queues, and for the groups of tasks within a queue. */
 
 import { type Static, Type } from 'typebox';
-import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/queue.js';
-import { PENDING_REASONS, type QueueSettings } from '../../model/queue.js';
-import { FINISHED_STATES } from '../../model/task.js';
-import { ClusterViewSchema } from './cluster.js';
-import { Closed, Nullable } from './common.js';
-import { QueueTimesSchema, SlowTaskSchema } from './task-times.js';
+import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/queue.ts';
+import { PENDING_REASONS, type QueueSettings } from '../../model/queue.ts';
+import { FINISHED_STATES } from '../../model/task.ts';
+import { ClusterViewSchema } from './cluster.ts';
+import { Closed, Nullable } from './common.ts';
+import { QueueTimesSchema, SlowTaskSchema } from './task-times.ts';
 
 const byName = <Name extends string, Value>(names: readonly Name[], get: (name: Name) => Value) =>
   Object.fromEntries(names.map((name) => [name, get(name)])) as Record<Name, Value>;

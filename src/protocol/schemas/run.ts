@@ -1,11 +1,11 @@
 /** The schema of what a task runs: a program, a container, or a handler with its input. */
 
 import { Type } from 'typebox';
-import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.js';
-import { PREVIEW } from '../../model/stability.js';
-import { MAX_IMAGE_CHARS } from '../image-name.js';
-import { Closed, closed, Id } from './common.js';
-import { requestFields } from './options.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.ts';
+import { PREVIEW } from '../../model/stability.ts';
+import { MAX_IMAGE_CHARS } from '../image-name.ts';
+import { Closed, closed, Id } from './common.ts';
+import { requestFields } from './options.ts';
 
 const EncodedPayloadSchema = Type.Object(
   {

@@ -1,13 +1,13 @@
 import { type Static, Type } from 'typebox';
-import { ID_PATTERN } from '../../model/ids.js';
-import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule.js';
-import { RUN_OUTCOMES } from '../../model/schedule.js';
-import { INTERNAL } from '../../model/stability.js';
-import { omitTimeOptions } from '../../model/task.js';
-import { Application, Closed, Nullable } from './common.js';
-import { requestFields, viewFields } from './options.js';
-import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
-import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
+import { ID_PATTERN } from '../../model/ids.ts';
+import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule.ts';
+import { RUN_OUTCOMES } from '../../model/schedule.ts';
+import { INTERNAL } from '../../model/stability.ts';
+import { omitTimeOptions } from '../../model/task.ts';
+import { Application, Closed, Nullable } from './common.ts';
+import { requestFields, viewFields } from './options.ts';
+import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.ts';
+import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.ts';
 
 const { id: _id, ...TaskFields } = TaskRequestSchema.properties;
 /** The options of a task, without those that make sense for a single task only. */

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { APPLICATION_PATTERN } from '../../model/application.js';
-import { APPLICATION_SECRET_PATTERN, MAX_SECRET_NAMES } from '../../model/secret.js';
-import { Closed, closed, Nullable } from './common.js';
+import { APPLICATION_PATTERN } from '../../model/application.ts';
+import { APPLICATION_SECRET_PATTERN, MAX_SECRET_NAMES } from '../../model/secret.ts';
+import { Closed, closed, Nullable } from './common.ts';
 
 export const ApplicationName = Type.String({ pattern: APPLICATION_PATTERN });
 export const ApplicationSecretName = Type.String({ pattern: APPLICATION_SECRET_PATTERN });

@@ -4,9 +4,9 @@
  */
 
 import { type Static, type TSchema, Type } from 'typebox';
-import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
-import { ID_PATTERN, VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { VARIABLE_PATTERN } from '../../model/options/run.js';
+import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.ts';
+import { ID_PATTERN, VOLUME_NAME_PATTERN } from '../../model/ids.ts';
+import { VARIABLE_PATTERN } from '../../model/options/run.ts';
 import {
   BEFORE_ROLLOUT_ROWS,
   CHECK_ROWS,
@@ -14,8 +14,8 @@ import {
   INSTANCE_RUN_ROWS,
   MAX_REPLICAS,
   SERVICE_ROWS,
-} from '../../model/options/service.js';
-import { MAX_REGISTRIES, MAX_SECRET_NAMES } from '../../model/secret.js';
+} from '../../model/options/service.ts';
+import { MAX_REGISTRIES, MAX_SECRET_NAMES } from '../../model/secret.ts';
 import {
   FAILURE_CAUSES,
   HEALTH_STATES,
@@ -24,17 +24,17 @@ import {
   PORT_NAME_PATTERN,
   ROLLOUT_STATES,
   SERVICE_ID_PATTERN,
-} from '../../model/service.js';
-import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/services/image-volumes.js';
-import { IMAGE_PIN_PATTERN } from '../../model/services/local-images.js';
+} from '../../model/service.ts';
+import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/services/image-volumes.ts';
+import { IMAGE_PIN_PATTERN } from '../../model/services/local-images.ts';
 import {
   MAX_ROUTE_HOSTS,
   PATH_PREFIX_PATTERN,
   ROUTE_HOST_PATTERN,
-} from '../../model/services/route.js';
-import { PREVIEW } from '../../model/stability.js';
-import { VolumeDefinitionSchema } from '../backups/volume-schemas.js';
-import { MAX_IMAGE_CHARS } from '../image-name.js';
+} from '../../model/services/route.ts';
+import { PREVIEW } from '../../model/stability.ts';
+import { VolumeDefinitionSchema } from '../backups/volume-schemas.ts';
+import { MAX_IMAGE_CHARS } from '../image-name.ts';
 import {
   Application,
   Closed,
@@ -46,12 +46,12 @@ import {
   ReadonlyList,
   RequestId,
   SecretName,
-} from './common.js';
-import { requestFields } from './options.js';
-import { ProbationViewSchema } from './probation.js';
-import { QueueOptionsSchema } from './queues.js';
-import { ScheduleBodySchema } from './schedules.js';
-import { ApplicationSecretName } from './secrets.js';
+} from './common.ts';
+import { requestFields } from './options.ts';
+import { ProbationViewSchema } from './probation.ts';
+import { QueueOptionsSchema } from './queues.ts';
+import { ScheduleBodySchema } from './schedules.ts';
+import { ApplicationSecretName } from './secrets.ts';
 
 const MAX_PORTS = 16;
 const MAX_FILES = 32;

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { TaskViewSchema } from './tasks.js';
+import { TaskViewSchema } from './tasks.ts';
 
 /**
  * STREAM-PART-POSITION: the stream's id, the index of a stored part, and a position in the stream.

@@ -1,8 +1,8 @@
 /** The schemas for how long tasks have recently waited and run. */
 
 import { type Static, Type } from 'typebox';
-import { FINISHED_STATES } from '../../model/task.js';
-import { Nullable } from './common.js';
+import { FINISHED_STATES } from '../../model/task.ts';
+import { Nullable } from './common.ts';
 
 const PercentilesSchema = (description: string) =>
   Type.Object(

@@ -8,23 +8,23 @@
  */
 
 import { type Static, Type } from 'typebox';
-import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
-import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
-import { INTERNAL, PREVIEW } from '../../model/stability.js';
-import { MAX_ERROR_DETAILS_CHARS, VIEW_KINDS } from '../../model/steps/history.js';
-import { MAX_NAME_CHARS } from '../../model/steps/names.js';
-import { UNDO_STATES } from '../../model/steps/undo.js';
+import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.ts';
+import { PENDING_REASONS, type PendingReason } from '../../model/queue.ts';
+import { INTERNAL, PREVIEW } from '../../model/stability.ts';
+import { MAX_ERROR_DETAILS_CHARS, VIEW_KINDS } from '../../model/steps/history.ts';
+import { MAX_NAME_CHARS } from '../../model/steps/names.ts';
+import { UNDO_STATES } from '../../model/steps/undo.ts';
 import {
   ATTEMPT_OUTCOMES,
   CONDITIONS,
   type SerializedError,
   TASK_STATES,
   type TaskStatus,
-} from '../../model/task.js';
-import { KIND_FILTERS, TASK_KINDS } from '../../model/tasks/kind.js';
-import { MAX_TIME_MARKS } from '../../model/tasks/output-times.js';
-import { MAX_DEPENDENCIES } from '../../model/workflow.js';
-import { PARAMETER_PATTERN } from '../../model/workflow-parameters.js';
+} from '../../model/task.ts';
+import { KIND_FILTERS, TASK_KINDS } from '../../model/tasks/kind.ts';
+import { MAX_TIME_MARKS } from '../../model/tasks/output-times.ts';
+import { MAX_DEPENDENCIES } from '../../model/workflow.ts';
+import { PARAMETER_PATTERN } from '../../model/workflow-parameters.ts';
 import {
   Closed,
   closed,
@@ -35,9 +35,9 @@ import {
   ReadonlyList,
   RequestId,
   Time,
-} from './common.js';
-import { requestFields, viewFields } from './options.js';
-import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
+} from './common.ts';
+import { requestFields, viewFields } from './options.ts';
+import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.ts';
 
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);

@@ -5,8 +5,8 @@ import {
   type AttemptUsage,
   UNAVAILABLE_USAGE,
   type UnavailableUsage,
-} from '../../model/tasks/usage.js';
-import { Id, Nullable, Query } from './common.js';
+} from '../../model/tasks/usage.ts';
+import { Id, Nullable, Query } from './common.ts';
 
 const Amount = Type.Integer({ minimum: 0, maximum: 2 ** 40 });
 const Figure = (description: string) => Nullable(Type.Integer({ description }));

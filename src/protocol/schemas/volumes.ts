@@ -1,9 +1,9 @@
 /* The schemas for volumes: what workers declare about their disks, and what users send and see. */
 import { type Static, Type } from 'typebox';
-import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { MAX_LEFTOVER_ERROR_CHARS, VOLUME_ID_PATTERN } from '../../model/volume.js';
-import { VolumeBackupStatusSchema } from '../backups/volume-schemas.js';
-import { Application, Closed, Id, Nullable } from './common.js';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.ts';
+import { MAX_LEFTOVER_ERROR_CHARS, VOLUME_ID_PATTERN } from '../../model/volume.ts';
+import { VolumeBackupStatusSchema } from '../backups/volume-schemas.ts';
+import { Application, Closed, Id, Nullable } from './common.ts';
 
 export const VolumeRefSchema = Type.Object({
   name: Type.String({ pattern: VOLUME_NAME_PATTERN }),

@@ -4,10 +4,10 @@
  */
 
 import { type Static, Type } from 'typebox';
-import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../routes/tasks.js';
-import { Closed } from './common.js';
-import { StreamCursor, StreamPageSchema } from './task-streams.js';
-import { TaskViewSchema } from './tasks.js';
+import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../routes/tasks.ts';
+import { Closed } from './common.ts';
+import { StreamCursor, StreamPageSchema } from './task-streams.ts';
+import { TaskViewSchema } from './tasks.ts';
 
 const Key = Type.Integer({
   minimum: 0,

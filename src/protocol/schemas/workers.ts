@@ -4,9 +4,9 @@
  */
 
 import { type Static, Type } from 'typebox';
-import type { KeyedRateLimit } from '../../model/queue.js';
-import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
-import type { ApplicationHosts } from '../../model/services/addresses.js';
+import type { KeyedRateLimit } from '../../model/queue.ts';
+import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.ts';
+import type { ApplicationHosts } from '../../model/services/addresses.ts';
 import {
   APPENDED_KINDS,
   ENTRY_KINDS,
@@ -18,12 +18,12 @@ import {
   MAX_STEPS,
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
-} from '../../model/steps/history.js';
-import { MAX_NAME_CHARS } from '../../model/steps/names.js';
-import type { ContainerRun, ExecRun, RunOptions } from '../../model/task.js';
-import { MAX_POSTPONE_MS, type StopCause } from '../../model/tasks/attempts.js';
-import type { SerializedValue } from '../../model/tasks/payload.js';
-import { MAX_REPORTED_ATTEMPTS } from '../../model/tasks/usage.js';
+} from '../../model/steps/history.ts';
+import { MAX_NAME_CHARS } from '../../model/steps/names.ts';
+import type { ContainerRun, ExecRun, RunOptions } from '../../model/task.ts';
+import { MAX_POSTPONE_MS, type StopCause } from '../../model/tasks/attempts.ts';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
+import { MAX_REPORTED_ATTEMPTS } from '../../model/tasks/usage.ts';
 import {
   type DeclaredVolume,
   MAX_LEFTOVERS,
@@ -31,10 +31,10 @@ import {
   type VolumeChanges,
   type VolumeRef,
   type VolumeUse,
-} from '../../model/volume.js';
-import type { DependencyTraces } from '../handlers.js';
-import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.js';
-import { ClusterRefSchema } from './cluster.js';
+} from '../../model/volume.ts';
+import type { DependencyTraces } from '../handlers.ts';
+import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.ts';
+import { ClusterRefSchema } from './cluster.ts';
 import {
   closed,
   DeviceIds,
@@ -44,10 +44,10 @@ import {
   ReadonlyList,
   ResourcesSchema,
   SecretName,
-} from './common.js';
-import { CapabilitiesSchema, NodeUsageSchema } from './nodes.js';
-import { PayloadSchema } from './run.js';
-import { InstanceStatusSchema } from './services.js';
+} from './common.ts';
+import { CapabilitiesSchema, NodeUsageSchema } from './nodes.ts';
+import { PayloadSchema } from './run.ts';
+import { InstanceStatusSchema } from './services.ts';
 import {
   AttemptResultSchema,
   CheckpointName,
@@ -55,9 +55,9 @@ import {
   type TaskRequest,
   TaskRequestSchema,
   TaskViewFields,
-} from './tasks.js';
-import { AttemptUsageSchema } from './usage.js';
-import { SetAsideCopySchema, VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
+} from './tasks.ts';
+import { AttemptUsageSchema } from './usage.ts';
+import { SetAsideCopySchema, VolumeLeftoverSchema, VolumeRefSchema } from './volumes.ts';
 
 /** An attempt that a worker has. The epoch is unique to the attempt, and is its fencing token. */
 export const HeldAttemptSchema = Type.Object({

@@ -1,12 +1,12 @@
 /** The schemas for workflows, which are graphs of tasks, and for arrays of tasks. */
 
 import { type Static, Type } from 'typebox';
-import { PENDING_REASONS } from '../../model/queue.js';
-import { INTERNAL } from '../../model/stability.js';
-import { FINISHED_STATES } from '../../model/task.js';
-import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
-import { Closed, Id, Labels, Nullable } from './common.js';
-import { PAYLOAD_FIELDS } from './run.js';
+import { PENDING_REASONS } from '../../model/queue.ts';
+import { INTERNAL } from '../../model/stability.ts';
+import { FINISHED_STATES } from '../../model/task.ts';
+import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.ts';
+import { Closed, Id, Labels, Nullable } from './common.ts';
+import { PAYLOAD_FIELDS } from './run.ts';
 import {
   CallerId,
   DependencyViewSchema,
@@ -17,7 +17,7 @@ import {
   ParameterValue,
   TaskRequestSchema,
   TaskStateSchema,
-} from './tasks.js';
+} from './tasks.ts';
 
 export const WorkflowTaskRequestSchema = Closed({
   ...TaskRequestSchema.properties,

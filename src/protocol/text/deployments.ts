@@ -1,6 +1,6 @@
 /** How the command line and the dashboard describe a deployment in their lists. */
-import { toLocalName } from '../../model/application.js';
-import type { DeploymentView } from '../schemas/deployments.js';
+import { toLocalName } from '../../model/application.ts';
+import type { DeploymentView } from '../schemas/deployments.ts';
 
 const VERBS = { create: 'add', update: 'change', remove: 'remove' } as const;
 const MAX_NAMED_CHANGES = 8;

@@ -1,4 +1,4 @@
-import type { InstanceView } from '../schemas/services.js';
+import type { InstanceView } from '../schemas/services.ts';
 
 /** For example `http=10.0.0.5:20001`, with the separator `=`. An IPv6 host gets brackets. */
 export function listAddresses(instance: InstanceView, separator: string): string[] {

@@ -1,6 +1,6 @@
 /* The words for the health of managers, which the command line and the dashboard share. */
-import { pluralize } from '../../model/text/counts.js';
-import type { ManagerView } from '../schemas/managers.js';
+import { pluralize } from '../../model/text/counts.ts';
+import type { ManagerView } from '../schemas/managers.ts';
 
 /** The API keeps the role of a dead manager, but people should see that the manager is gone. */
 export function formatManagerRole({ role, silentMs }: ManagerView): string {

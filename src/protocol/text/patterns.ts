@@ -2,29 +2,29 @@
  * What each pattern in the API's schemas allows, in words, so that no error shows the user a regular
  * expression. A test finds the patterns that are missing here.
  */
-import { SCOPE_PATTERN } from '../../model/access/scope.js';
-import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
-import { REGION_PATTERN } from '../../model/backups/store.js';
+import { SCOPE_PATTERN } from '../../model/access/scope.ts';
+import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.ts';
+import { REGION_PATTERN } from '../../model/backups/store.ts';
 import {
   DEVICE_ID_PATTERN,
   DEVICE_KIND_PATTERN,
   ID_PATTERN,
   SECRET_NAME_PATTERN,
   VOLUME_NAME_PATTERN,
-} from '../../model/ids.js';
-import { VARIABLE_PATTERN } from '../../model/options/run.js';
-import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
-import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
-import { PORT_NAME_PATTERN, SERVICE_ID_PATTERN } from '../../model/service.js';
-import { IMAGE_PIN_PATTERN } from '../../model/services/local-images.js';
+} from '../../model/ids.ts';
+import { VARIABLE_PATTERN } from '../../model/options/run.ts';
+import { ULIMIT_PATTERN } from '../../model/options/ulimits.ts';
+import { APPLICATION_SECRET_PATTERN } from '../../model/secret.ts';
+import { PORT_NAME_PATTERN, SERVICE_ID_PATTERN } from '../../model/service.ts';
+import { IMAGE_PIN_PATTERN } from '../../model/services/local-images.ts';
 import {
   HOST_GRANT_PATTERN,
   PATH_PREFIX_PATTERN,
   ROUTE_HOST_PATTERN,
-} from '../../model/services/route.js';
-import { FINGERPRINT_PATTERN } from '../../model/tasks/error-groups.js';
-import { VOLUME_ID_PATTERN } from '../../model/volume.js';
-import { PARAMETER_PATTERN } from '../../model/workflow-parameters.js';
+} from '../../model/services/route.ts';
+import { FINGERPRINT_PATTERN } from '../../model/tasks/error-groups.ts';
+import { VOLUME_ID_PATTERN } from '../../model/volume.ts';
+import { PARAMETER_PATTERN } from '../../model/workflow-parameters.ts';
 
 const describeName = (maxChars: number, symbols: string, first = 'a letter or digit'): string =>
   `a name of up to ${maxChars} characters (A-Z a-z 0-9 ${symbols}) that begins with ${first}`;

@@ -4,10 +4,10 @@ import {
   HANDLER_STATE_TEXTS,
   STRIKES_TO_FAIL,
   SUCCESSES_TO_PASS,
-} from '../../model/services/probation.js';
-import { summarizeError } from '../../model/tasks/error-text.js';
-import { formatNames } from '../../model/text/counts.js';
-import type { HandlerProbationView, ProbationView } from '../schemas/probation.js';
+} from '../../model/services/probation.ts';
+import { summarizeError } from '../../model/tasks/error-text.ts';
+import { formatNames } from '../../model/text/counts.ts';
+import type { HandlerProbationView, ProbationView } from '../schemas/probation.ts';
 
 const MAX_NAMED_HANDLERS = 50;
 

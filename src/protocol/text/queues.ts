@@ -1,7 +1,7 @@
 /** The wording about queues that managers, the command line and the dashboard share. */
-import { pluralize } from '../../model/text/counts.js';
-import { shell } from '../../model/text/shell.js';
-import type { StarvedBy } from '../schemas/queues.js';
+import { pluralize } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { StarvedBy } from '../schemas/queues.ts';
 
 /** The command that resumes a group. A group may be any text, so it is quoted for a shell. */
 export const formatResume = (queue: string, group: string): string =>

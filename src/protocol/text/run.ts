@@ -1,9 +1,9 @@
 /** What a task runs, as text for the command line and the dashboard. */
 
-import type { Run, WorkflowRun } from '../../model/task.js';
-import { describePayload } from '../../model/tasks/payload.js';
-import { shellQuote } from '../../model/text/shell.js';
-import { stringifyJson } from '../../model/util/json-numbers.js';
+import type { Run, WorkflowRun } from '../../model/task.ts';
+import { describePayload } from '../../model/tasks/payload.ts';
+import { shellQuote } from '../../model/text/shell.ts';
+import { stringifyJson } from '../../model/util/json-numbers.ts';
 
 export const formatWords = (words: readonly string[]): string => words.map(shellQuote).join(' ');
 

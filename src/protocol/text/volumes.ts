@@ -2,11 +2,11 @@
  * The texts about the backups of volumes that the command line, the installer and the dashboard
  * share.
  */
-import { formatBytes } from '../../model/text/bytes.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { WallTime } from '../../model/time.js';
-import type { RestorePlan } from '../backups/volume-schemas.js';
-import type { VolumeView } from '../schemas/volumes.js';
+import { formatBytes } from '../../model/text/bytes.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { RestorePlan } from '../backups/volume-schemas.ts';
+import type { VolumeView } from '../schemas/volumes.ts';
 
 /** What follows the age of the last backup, or the word `none`, in each state. */
 const REMARKS = {

@@ -1,13 +1,13 @@
-import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
+import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.ts';
 import {
   addExcess,
   addUsage,
   copyLoad,
   createLoad,
   NO_LOAD,
-} from '../../cluster/state/nodes/placement.js';
-import type { TaskSpec } from '../../model/task.js';
-import { getOpenPreemption } from '../../model/tasks/attempts.js';
+} from '../../cluster/state/nodes/placement.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { getOpenPreemption } from '../../model/tasks/attempts.ts';
 
 /**
  * Room on a node that is reserved for one task, the *holder*. Unlike with an ordinary reservation

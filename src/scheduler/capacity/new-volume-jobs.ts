@@ -1,8 +1,8 @@
 /* Jobs whose volumes do not exist yet (docs/decisions/services.md#places). */
-import type { NodeEntry, Requirements, SchedulingClass } from '../../cluster/state/entries.js';
-import type { NodeId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/task.js';
-import type { FirmReservation, FirmReservations } from './firm-reservations.js';
+import type { NodeEntry, Requirements, SchedulingClass } from '../../cluster/state/entries.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import type { FirmReservation, FirmReservations } from './firm-reservations.ts';
 
 /** A class of jobs that waits for its turn on any of several nodes. */
 export interface FirstWriter {

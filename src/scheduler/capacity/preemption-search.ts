@@ -10,14 +10,14 @@ import {
   hasBetterNode,
   isPaced,
   isPausedFor,
-} from '../../cluster/queries/nodes/avoidance.js';
+} from '../../cluster/queries/nodes/avoidance.ts';
 import {
   type FutureNode,
   foreseeNode,
   mayBeVictim,
   rankOf,
-} from '../../cluster/queries/tasks/preemption.js';
-import type { NodeEntry, Requirements, TaskEntry } from '../../cluster/state/entries.js';
+} from '../../cluster/queries/tasks/preemption.ts';
+import type { NodeEntry, Requirements, TaskEntry } from '../../cluster/state/entries.ts';
 import {
   addLoad,
   addUsage,
@@ -26,17 +26,17 @@ import {
   copyLoad,
   hasKeptRoom,
   NO_LOAD,
-} from '../../cluster/state/nodes/placement.js';
-import { sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { InFlight } from '../in-flight/in-flight.js';
-import { withReserved } from './firm-reservations.js';
-import { type Candidate, chooseVictims, createLossMeter, sumLoss } from './preemption-victims.js';
-import type { Reservations } from './reservations.js';
-import { isWholeNode, listReservedCapacity } from './reserved-capacity.js';
+} from '../../cluster/state/nodes/placement.ts';
+import { sameRequirements } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { InFlight } from '../in-flight/in-flight.ts';
+import { withReserved } from './firm-reservations.ts';
+import { type Candidate, chooseVictims, createLossMeter, sumLoss } from './preemption-victims.ts';
+import type { Reservations } from './reservations.ts';
+import { isWholeNode, listReservedCapacity } from './reserved-capacity.ts';
 
 export interface RoomContext {
   readonly state: ClusterState;

@@ -1,18 +1,18 @@
 /* Which jobs of one node to stop, so that the least work is lost. */
-import type { FutureNode } from '../../cluster/queries/tasks/preemption.js';
-import type { Requirements, TaskEntry } from '../../cluster/state/entries.js';
+import type { FutureNode } from '../../cluster/queries/tasks/preemption.ts';
+import type { Requirements, TaskEntry } from '../../cluster/state/entries.ts';
 import {
   addUsage,
   canPlace,
   copyLoad,
   getCapacity,
   toAmounts,
-} from '../../cluster/state/nodes/placement.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { VOLUME_PREFIX } from '../../model/services/replica-places.js';
-import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import { startOf } from './reservation-size.js';
+} from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { VOLUME_PREFIX } from '../../model/services/replica-places.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { startOf } from './reservation-size.ts';
 
 /**
  * The search for a better set of victims ends after this many sets, which covers all subsets of

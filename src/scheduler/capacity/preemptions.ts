@@ -25,20 +25,20 @@
  * may use its room.
  */
 
-import { excludesNode } from '../../cluster/queries/nodes/avoidance.js';
+import { excludesNode } from '../../cluster/queries/nodes/avoidance.ts';
 import {
   isEnding,
   isSurge,
   needsOnlyRoom,
   rankOf,
-} from '../../cluster/queries/tasks/preemption.js';
+} from '../../cluster/queries/tasks/preemption.ts';
 import type {
   NodeEntry,
   NodeLoad,
   Requirements,
   SchedulingClass,
   TaskEntry,
-} from '../../cluster/state/entries.js';
+} from '../../cluster/state/entries.ts';
 import {
   addLoad,
   addUsage,
@@ -47,21 +47,21 @@ import {
   copyLoad,
   hasKeptRoom,
   NO_LOAD,
-} from '../../cluster/state/nodes/placement.js';
-import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
-import type { AssignedPair, CommandOf } from '../../model/command.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/task.js';
-import { getOpenPreemption } from '../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../model/time.js';
-import { TaskOrder } from '../order/order.js';
-import { type FirmReservation, withReserved } from './firm-reservations.js';
+} from '../../cluster/state/nodes/placement.ts';
+import { firstUngrouped } from '../../cluster/state/queues/start-order.ts';
+import type { AssignedPair, CommandOf } from '../../model/command.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { getOpenPreemption } from '../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { TaskOrder } from '../order/order.ts';
+import { type FirmReservation, withReserved } from './firm-reservations.ts';
 import {
   type Finding,
   type RoomChoice,
   type RoomContext,
   RoomSearch,
-} from './preemption-search.js';
+} from './preemption-search.ts';
 
 /**
  * At most this many tasks wait for victims at once, because each holder adds a few checks to every

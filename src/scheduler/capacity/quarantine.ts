@@ -5,22 +5,22 @@
  * chooses one node to be emptied.
  */
 
-import { couldRun, excludesNode } from '../../cluster/queries/nodes/avoidance.js';
-import { hasInstances } from '../../cluster/queries/services/services.js';
-import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
+import { couldRun, excludesNode } from '../../cluster/queries/nodes/avoidance.ts';
+import { hasInstances } from '../../cluster/queries/services/services.ts';
+import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.ts';
 import {
   canEverFit,
   canPlace,
   findJob,
   findQuarantinedTask,
-} from '../../cluster/state/nodes/placement.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import { olderFirst } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import type { Task } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { InFlight } from '../in-flight/in-flight.js';
+} from '../../cluster/state/nodes/placement.ts';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
+import { olderFirst } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { Task } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { InFlight } from '../in-flight/in-flight.ts';
 
 /** A plan for the tasks that must run alone (src/cluster/commands/tasks/quarantine.ts). */
 interface QuarantinePlan {

@@ -7,7 +7,7 @@
  * the holder needs.
  */
 
-import type { Requirements, TaskEntry } from '../../cluster/state/entries.js';
+import type { Requirements, TaskEntry } from '../../cluster/state/entries.ts';
 import {
   addLoad,
   addUsage,
@@ -15,11 +15,11 @@ import {
   countDevices,
   createLoad,
   getKeptFrom,
-} from '../../cluster/state/nodes/placement.js';
-import { DEVICE_PREFIX } from '../../model/services/replica-places.js';
-import type { RunOptions } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.js';
+} from '../../cluster/state/nodes/placement.ts';
+import { DEVICE_PREFIX } from '../../model/services/replica-places.ts';
+import type { RunOptions } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.ts';
 
 /** What `task` needs. `holder` only decides which kinds of devices are listed. */
 const amountsOf = (task: Requirements, holder: Requirements): number[] => [

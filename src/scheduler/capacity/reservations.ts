@@ -28,24 +28,24 @@
  * Reasons: docs/decisions/tasks.md#packing-and-reservations.
  */
 
-import { excludesNode } from '../../cluster/queries/nodes/avoidance.js';
-import { getInstanceLoad } from '../../cluster/queries/services/services.js';
-import { rankOf } from '../../cluster/queries/tasks/preemption.js';
-import type { NodeEntry, Requirements, TaskEntry } from '../../cluster/state/entries.js';
-import { canPlace, hasKeptRoom, NO_LOAD } from '../../cluster/state/nodes/placement.js';
-import { haveSameLimit } from '../../cluster/state/queues/shared-limits.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import { schedulingQueueOf } from '../../model/queue.js';
-import type { TaskSpec } from '../../model/task.js';
-import { specOf } from '../../model/tasks/spec.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { InFlight } from '../in-flight/in-flight.js';
-import type { IndexedNode } from '../nodes/node-group.js';
-import type { NodeIndex, NodeQuery } from '../nodes/node-index.js';
-import type { FirmReservations } from './firm-reservations.js';
+import { excludesNode } from '../../cluster/queries/nodes/avoidance.ts';
+import { getInstanceLoad } from '../../cluster/queries/services/services.ts';
+import { rankOf } from '../../cluster/queries/tasks/preemption.ts';
+import type { NodeEntry, Requirements, TaskEntry } from '../../cluster/state/entries.ts';
+import { canPlace, hasKeptRoom, NO_LOAD } from '../../cluster/state/nodes/placement.ts';
+import { haveSameLimit } from '../../cluster/state/queues/shared-limits.ts';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { schedulingQueueOf } from '../../model/queue.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { specOf } from '../../model/tasks/spec.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { InFlight } from '../in-flight/in-flight.ts';
+import type { IndexedNode } from '../nodes/node-group.ts';
+import type { NodeIndex, NodeQuery } from '../nodes/node-index.ts';
+import type { FirmReservations } from './firm-reservations.ts';
 import {
   computeClaim,
   computeFitTime,
@@ -55,7 +55,7 @@ import {
   leavesClaim,
   mustCollect,
   startOf,
-} from './reservation-size.js';
+} from './reservation-size.ts';
 
 const MAX_RESERVATIONS = 64;
 /**

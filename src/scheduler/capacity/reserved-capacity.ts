@@ -9,18 +9,18 @@
  * - The four reasons in firm-reservations.ts.
  */
 
-import type { NodeEntry } from '../../cluster/state/entries.js';
+import type { NodeEntry } from '../../cluster/state/entries.ts';
 import {
   canEverFit,
   canPlace,
   findQuarantinedTask,
   listKeptKeys,
-} from '../../cluster/state/nodes/placement.js';
-import type { Task, TaskSpec } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import { type FirmReservation, withReserved } from './firm-reservations.js';
-import type { Reservation, Reservations } from './reservations.js';
+} from '../../cluster/state/nodes/placement.ts';
+import type { Task, TaskSpec } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { type FirmReservation, withReserved } from './firm-reservations.ts';
+import type { Reservation, Reservations } from './reservations.ts';
 
 /**
  * `places` and `runsAlone` follow from the replicated state, and `assign` checks them. The other

@@ -7,15 +7,15 @@
  * may use whatever its priority. The planner of services then moves the place (`moveWaitingPlace`).
  */
 
-import { findMissingFlag, isLeaving } from '../../cluster/queries/services/services.js';
-import type { NodeLoad } from '../../cluster/state/entries.js';
-import { addLoad, canPlace, copyLoad } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { getVersion, isSingleWriter, type Service, toInstanceSpec } from '../../model/service.js';
-import { NO_VOLUMES, type TaskSpec } from '../../model/task.js';
-import { withOptions } from '../../model/tasks/spec.js';
-import { volumesOf } from '../../model/volume.js';
-import { type FirmReservations, withReserved } from './firm-reservations.js';
+import { findMissingFlag, isLeaving } from '../../cluster/queries/services/services.ts';
+import type { NodeLoad } from '../../cluster/state/entries.ts';
+import { addLoad, canPlace, copyLoad } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import { getVersion, isSingleWriter, type Service, toInstanceSpec } from '../../model/service.ts';
+import { NO_VOLUMES, type TaskSpec } from '../../model/task.ts';
+import { withOptions } from '../../model/tasks/spec.ts';
+import { volumesOf } from '../../model/volume.ts';
+import { type FirmReservations, withReserved } from './firm-reservations.ts';
 
 /**
  * If a replica does not take the room that is offered to it, the reservation ends after this long.

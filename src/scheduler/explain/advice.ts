@@ -4,27 +4,27 @@
  * so. Otherwise the advice names the nodes that have only one kind of obstacle (verdicts.ts).
  */
 
-import type { WaitCause } from '../../cluster/queries/queues/wait-causes.js';
-import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
-import type { Requirements } from '../../cluster/state/entries.js';
-import { isInPausedGroup } from '../../cluster/state/queues/groups.js';
-import { toClusterPause } from '../../cluster/state/queues/paused.js';
-import { findSpentQuota } from '../../cluster/state/queues/start-blockers.js';
-import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { findMissingGrantFlags } from '../../model/options/engine.js';
-import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.js';
-import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
-import { NO_DEVICES, type Task } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import { shell } from '../../model/text/shell.js';
-import { findGrants } from '../../model/worker-features.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { formatResume } from '../../protocol/text/queues.js';
-import type { ExplainContext } from './context.js';
-import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.js';
-import { formatStartHolder } from './start-holder.js';
+import type { WaitCause } from '../../cluster/queries/queues/wait-causes.ts';
+import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.ts';
+import type { Requirements } from '../../cluster/state/entries.ts';
+import { isInPausedGroup } from '../../cluster/state/queues/groups.ts';
+import { toClusterPause } from '../../cluster/state/queues/paused.ts';
+import { findSpentQuota } from '../../cluster/state/queues/start-blockers.ts';
+import { dueAt } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.ts';
+import { findMissingGrantFlags } from '../../model/options/engine.ts';
+import { queueOf, schedulingQueueOf } from '../../model/queue.ts';
+import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.ts';
+import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.ts';
+import { NO_DEVICES, type Task } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import { shell } from '../../model/text/shell.ts';
+import { findGrants } from '../../model/worker-features.ts';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import { formatResume } from '../../protocol/text/queues.ts';
+import type { ExplainContext } from './context.ts';
+import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.ts';
+import { formatStartHolder } from './start-holder.ts';
 import {
   fitsNow,
   has,
@@ -33,8 +33,8 @@ import {
   isOnlyBusy,
   listMissingSecrets,
   type Verdict,
-} from './verdicts.js';
-import { formatList, formatSecrets } from './wording.js';
+} from './verdicts.ts';
+import { formatList, formatSecrets } from './wording.ts';
 
 const MAX_PRIORITY = 1000;
 

@@ -4,17 +4,17 @@
  * *class*, which is the tasks of one queue with the same requirements.
  */
 
-import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
-import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.js';
-import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
-import type { Task } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import type { Scope } from '../nodes/node-index.js';
-import type { Scheduler } from '../scheduler.js';
-import { estimatePosition } from './position.js';
+import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.ts';
+import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.ts';
+import { firstUngrouped } from '../../cluster/state/queues/start-order.ts';
+import type { Task } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Scope } from '../nodes/node-index.ts';
+import type { Scheduler } from '../scheduler.ts';
+import { estimatePosition } from './position.ts';
 
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;

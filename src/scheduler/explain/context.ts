@@ -1,7 +1,7 @@
-import type { Task } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import type { Scheduler } from '../scheduler.js';
+import type { Task } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Scheduler } from '../scheduler.ts';
 
 /** The information that an explanation needs in addition to the cluster state. */
 export interface ExplainContext {

@@ -5,7 +5,7 @@
  * itself. A node is *held* while the graph keeps its task from starting.
  */
 
-import type { ClusterState } from '../../cluster/state/state.js';
+import type { ClusterState } from '../../cluster/state/state.ts';
 import {
   type GraphNode,
   getEdgeState,
@@ -13,13 +13,13 @@ import {
   isHeld,
   isOpenEdge,
   waitsForRetry,
-} from '../../cluster/state/workflows/graph-node.js';
-import { partsOf } from '../../model/access/scope.js';
-import type { TaskId } from '../../model/ids.js';
-import type { Task } from '../../model/task.js';
-import { shell } from '../../model/text/shell.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import type { ExplainContext } from './context.js';
+} from '../../cluster/state/workflows/graph-node.ts';
+import { partsOf } from '../../model/access/scope.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { Task } from '../../model/task.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { ExplainContext } from './context.ts';
 
 const MAX_CHAIN = 100_000;
 const MAX_LISTED = 10;

@@ -3,15 +3,15 @@
  * outcome is decided, but its cancelled children have not stopped yet.
  */
 
-import { listOpenChildren } from '../../cluster/queries/steps/history.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { describeWaits, FOREVER } from '../../model/steps/history.js';
-import type { OpenWait } from '../../model/steps/stored-history.js';
-import { hasUndoBegun } from '../../model/steps/undo.js';
-import type { Task } from '../../model/task.js';
-import { shell } from '../../model/text/shell.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
+import { listOpenChildren } from '../../cluster/queries/steps/history.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { describeWaits, FOREVER } from '../../model/steps/history.ts';
+import type { OpenWait } from '../../model/steps/stored-history.ts';
+import { hasUndoBegun } from '../../model/steps/undo.ts';
+import type { Task } from '../../model/task.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
 
 const MAX_LISTED = 10;
 

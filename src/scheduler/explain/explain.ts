@@ -8,33 +8,33 @@
  *   pending-summary.ts and advice.ts draw their conclusions.
  */
 
-import { findWaitCause, type WaitCause } from '../../cluster/queries/queues/wait-causes.js';
-import { canEverFit } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { queueOf } from '../../model/queue.js';
-import { describeUnusedSignals } from '../../model/steps/history.js';
-import type { Task } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/tasks/preemption.js';
-import { formatDuration } from '../../model/text/durations.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { listReservedAgainst, listReservedCapacity } from '../capacity/reserved-capacity.js';
-import { advise, adviseOnPriority } from './advice.js';
-import { findCompetition } from './competition.js';
-import { DEFAULT_CONTEXT, type ExplainContext } from './context.js';
-import { explainChain } from './explain-chain.js';
+import { findWaitCause, type WaitCause } from '../../cluster/queries/queues/wait-causes.ts';
+import { canEverFit } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.ts';
+import { queueOf } from '../../model/queue.ts';
+import { describeUnusedSignals } from '../../model/steps/history.ts';
+import type { Task } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/tasks/preemption.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import { listReservedAgainst, listReservedCapacity } from '../capacity/reserved-capacity.ts';
+import { advise, adviseOnPriority } from './advice.ts';
+import { findCompetition } from './competition.ts';
+import { DEFAULT_CONTEXT, type ExplainContext } from './context.ts';
+import { explainChain } from './explain-chain.ts';
 import {
   describeRetries,
   describeSteps,
   describeUndo,
   explainSuspension,
-} from './explain-steps.js';
-import { formatHolder } from './filters.js';
-import { createCauseContext, scanNodes } from './pending-reason.js';
-import { summarizePending } from './pending-summary.js';
-import { summarizeState } from './state-summary.js';
-import { judgeNodes, MAX_LISTED_NODES } from './verdicts.js';
-import { countOf } from './wording.js';
+} from './explain-steps.ts';
+import { formatHolder } from './filters.ts';
+import { createCauseContext, scanNodes } from './pending-reason.ts';
+import { summarizePending } from './pending-summary.ts';
+import { summarizeState } from './state-summary.ts';
+import { judgeNodes, MAX_LISTED_NODES } from './verdicts.ts';
+import { countOf } from './wording.ts';
 
 type ReservationView = NonNullable<Explanation['reservation']>;
 

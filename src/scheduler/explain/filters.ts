@@ -4,7 +4,7 @@
  * file has a text for each check, and for each kind of reserved room.
  */
 
-import type { Requirements } from '../../cluster/state/entries.js';
+import type { Requirements } from '../../cluster/state/entries.ts';
 import {
   type CheckCode,
   countDevices,
@@ -16,19 +16,19 @@ import {
   listUnsetSecrets,
   NODE_CHECKS,
   satisfies,
-} from '../../cluster/state/nodes/placement.js';
-import type { NodeEntry } from '../../cluster/state/state.js';
-import { findOutOfScope, toScope } from '../../model/access/scope.js';
-import { queueOf } from '../../model/queue.js';
-import { describeUnset } from '../../model/secret.js';
-import { parsePortKind } from '../../model/service.js';
-import { DEVICE_PREFIX } from '../../model/services/replica-places.js';
-import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import { invariant } from '../../model/util/invariant.js';
-import { findOwnWorkerNeed } from '../../model/worker-features.js';
-import type { ReservedCapacity } from '../capacity/reserved-capacity.js';
+} from '../../cluster/state/nodes/placement.ts';
+import type { NodeEntry } from '../../cluster/state/state.ts';
+import { findOutOfScope, toScope } from '../../model/access/scope.ts';
+import { queueOf } from '../../model/queue.ts';
+import { describeUnset } from '../../model/secret.ts';
+import { parsePortKind } from '../../model/service.ts';
+import { DEVICE_PREFIX } from '../../model/services/replica-places.ts';
+import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { invariant } from '../../model/util/invariant.ts';
+import { findOwnWorkerNeed } from '../../model/worker-features.ts';
+import type { ReservedCapacity } from '../capacity/reserved-capacity.ts';
 
 /**
  * Why a node cannot run a task. A reason whose name ends in `Busy` goes away when other tasks end.

@@ -3,17 +3,17 @@
  * that a task cannot use does not count, such as that of a reserved or disconnected node.
  */
 
-import { excludesNode } from '../../cluster/queries/nodes/avoidance.js';
-import { countFitting, countHandlerStarts } from '../../cluster/queries/nodes/room.js';
-import type { Room } from '../../cluster/queries/queues/wait-causes.js';
-import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
-import { canEverFit } from '../../cluster/state/nodes/placement.js';
-import { firstWaiting } from '../../cluster/state/queues/start-order.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import { listReservedAgainst } from '../capacity/reserved-capacity.js';
-import type { Scheduler } from '../scheduler.js';
+import { excludesNode } from '../../cluster/queries/nodes/avoidance.ts';
+import { countFitting, countHandlerStarts } from '../../cluster/queries/nodes/room.ts';
+import type { Room } from '../../cluster/queries/queues/wait-causes.ts';
+import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.ts';
+import { canEverFit } from '../../cluster/state/nodes/placement.ts';
+import { firstWaiting } from '../../cluster/state/queues/start-order.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { listReservedAgainst } from '../capacity/reserved-capacity.ts';
+import type { Scheduler } from '../scheduler.ts';
 
 /** Connections change without a new revision, so even a survey of an idle cluster grows old. */
 const MAX_AGE_MS = 250;

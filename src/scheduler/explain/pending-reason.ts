@@ -1,12 +1,12 @@
-import { type CauseContext, findWaitCause } from '../../cluster/queries/queues/wait-causes.js';
-import { canEverRun } from '../../cluster/queries/volumes.js';
-import type { SchedulingClass } from '../../cluster/state/entries.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { TaskId } from '../../model/ids.js';
-import type { PendingReason } from '../../model/queue.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Scheduler } from '../scheduler.js';
-import { getSurvey } from './node-survey.js';
+import { type CauseContext, findWaitCause } from '../../cluster/queries/queues/wait-causes.ts';
+import { canEverRun } from '../../cluster/queries/volumes.ts';
+import type { SchedulingClass } from '../../cluster/state/entries.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { PendingReason } from '../../model/queue.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { Scheduler } from '../scheduler.ts';
+import { getSurvey } from './node-survey.ts';
 
 /** Why the task has not started, or null unless it is pending. Only a leader has a scheduler. */
 export function findPendingReason(

@@ -4,19 +4,19 @@
  * holds it back. 2 nodes of 3 could run it now."
  */
 
-import type { WaitCause } from '../../cluster/queries/queues/wait-causes.js';
-import { toClusterPause } from '../../cluster/state/queues/paused.js';
-import { findSpentQuota, type SpentQuota } from '../../cluster/state/queues/start-blockers.js';
-import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { nextDeadline } from '../../cluster/state/tasks/deadlines.js';
-import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import { handlerOf, type Task } from '../../model/task.js';
-import { getShownLimit } from '../../model/tasks/attempts.js';
-import { shell } from '../../model/text/shell.js';
-import type { ExplainContext } from './context.js';
-import { formatDevices } from './filters.js';
-import { formatStartHolder } from './start-holder.js';
+import type { WaitCause } from '../../cluster/queries/queues/wait-causes.ts';
+import { toClusterPause } from '../../cluster/state/queues/paused.ts';
+import { findSpentQuota, type SpentQuota } from '../../cluster/state/queues/start-blockers.ts';
+import { dueAt } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.ts';
+import { nextDeadline } from '../../cluster/state/tasks/deadlines.ts';
+import { queueOf, schedulingQueueOf } from '../../model/queue.ts';
+import { handlerOf, type Task } from '../../model/task.ts';
+import { getShownLimit } from '../../model/tasks/attempts.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { ExplainContext } from './context.ts';
+import { formatDevices } from './filters.ts';
+import { formatStartHolder } from './start-holder.ts';
 import {
   fitsNow,
   has,
@@ -26,8 +26,8 @@ import {
   listMissingSecrets,
   MAX_LISTED_NODES,
   type Verdict,
-} from './verdicts.js';
-import { countOf, formatReason, formatSecrets } from './wording.js';
+} from './verdicts.ts';
+import { countOf, formatReason, formatSecrets } from './wording.ts';
 
 export function summarizePending(
   state: ClusterState,

@@ -17,16 +17,16 @@ import type {
   SchedulingClass,
   TaskEntry,
   TurnRank,
-} from '../../cluster/state/entries.js';
+} from '../../cluster/state/entries.ts';
 import {
   findGroupLimit,
   isStopped,
   ranksFirst,
   urgentFirst,
-} from '../../cluster/state/queues/groups.js';
-import { countBefore, firstUngrouped } from '../../cluster/state/queues/start-order.js';
-import { groupSeqOf, placeOf, type Task } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
+} from '../../cluster/state/queues/groups.ts';
+import { countBefore, firstUngrouped } from '../../cluster/state/queues/start-order.ts';
+import { groupSeqOf, placeOf, type Task } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
 
 /**
  * The maximum number of lanes to look at, and the maximum number of tasks to look at in each lane.

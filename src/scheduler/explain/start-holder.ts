@@ -1,7 +1,7 @@
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
-import { queueOf } from '../../model/queue.js';
-import type { ExplainContext } from './context.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
+import type { TaskEntry } from '../../cluster/state/state.ts';
+import { queueOf } from '../../model/queue.ts';
+import type { ExplainContext } from './context.ts';
 
 /**
  * Names the task for which the last start under this task's limits is set aside, or returns null.

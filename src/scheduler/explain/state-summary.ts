@@ -1,15 +1,15 @@
 /* Says in a sentence or two what a task is doing now, or how it has ended. */
 
-import { describeUndoState, getUndoState } from '../../model/steps/undo.js';
-import type { Task } from '../../model/task.js';
+import { describeUndoState, getUndoState } from '../../model/steps/undo.ts';
+import type { Task } from '../../model/task.ts';
 import {
   getShownLimit,
   getStopCause,
   isStuck,
   type StopCause,
-} from '../../model/tasks/attempts.js';
-import { formatDuration } from '../../model/text/durations.js';
-import { formatReason } from './wording.js';
+} from '../../model/tasks/attempts.ts';
+import { formatDuration } from '../../model/text/durations.ts';
+import { formatReason } from './wording.ts';
 
 const STOP_CAUSES: Record<StopCause, string> = {
   cancelled: 'a cancel was requested',

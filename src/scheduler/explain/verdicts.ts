@@ -4,17 +4,17 @@
  * means that no worker has the task's handler.
  */
 
-import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/nodes/avoidance.js';
+import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/nodes/avoidance.ts';
 import {
   findRolloutExclusion,
   type RolloutExclusion,
-} from '../../cluster/queries/services/probation.js';
-import type { Requirements } from '../../cluster/state/entries.js';
-import { listMissingFiles } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { findNeededRelease, needsNewerWorker } from '../../model/worker-features.js';
-import { listReservedAgainst } from '../capacity/reserved-capacity.js';
-import type { ExplainContext } from './context.js';
+} from '../../cluster/queries/services/probation.ts';
+import type { Requirements } from '../../cluster/state/entries.ts';
+import { listMissingFiles } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.ts';
+import { findNeededRelease, needsNewerWorker } from '../../model/worker-features.ts';
+import { listReservedAgainst } from '../capacity/reserved-capacity.ts';
+import type { ExplainContext } from './context.ts';
 import {
   describeReservedCapacity,
   findObstacles,
@@ -22,7 +22,7 @@ import {
   hasNoCapacity,
   type Reason,
   type ReasonCode,
-} from './filters.js';
+} from './filters.ts';
 
 export interface Verdict {
   readonly node: NodeEntry;

@@ -1,6 +1,6 @@
 /* The phrases that several parts of an explanation share. */
 
-import { summarizeError } from '../../model/tasks/error-text.js';
+import { summarizeError } from '../../model/tasks/error-text.ts';
 
 export const countOf = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? '' : 's'}`;

@@ -30,18 +30,18 @@ import type {
   PlacementObserver,
   Requirements,
   TaskEntry,
-} from '../../cluster/state/entries.js';
-import { addUsage, createLoad, isIdle } from '../../cluster/state/nodes/placement.js';
-import { anyPlaceable } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { TransientMap } from '../../cluster/state/util/transient-map.js';
-import type { AssignedPair, Command } from '../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { WaitingTask } from './new-tasks.js';
-import { type KnownEffects, type Prediction, Predictor } from './predictor.js';
-import { QueueChanges } from './queue-changes.js';
+} from '../../cluster/state/entries.ts';
+import { addUsage, createLoad, isIdle } from '../../cluster/state/nodes/placement.ts';
+import { anyPlaceable } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { TransientMap } from '../../cluster/state/util/transient-map.ts';
+import type { AssignedPair, Command } from '../../model/command.ts';
+import type { Epoch, NodeId, TaskId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import type { WaitingTask } from './new-tasks.ts';
+import { type KnownEffects, type Prediction, Predictor } from './predictor.ts';
+import { QueueChanges } from './queue-changes.ts';
 
 interface Assignment {
   readonly node: NodeEntry;

@@ -4,10 +4,10 @@
  * tasks yet, so these functions group and sort them.
  */
 
-import type { Requirements } from '../../cluster/state/entries.js';
-import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../../model/task.js';
+import type { Requirements } from '../../cluster/state/entries.ts';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../../model/task.ts';
 
 /**
  * The part of a pending task that a plan uses. `queuedSeq` numbers tasks in order of submission.

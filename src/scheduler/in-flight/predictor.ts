@@ -8,22 +8,22 @@
  * a contested unique key. Giving up is always safe, and only delays the next tasks by a commit.
  */
 
-import { withQueueDefaults } from '../../cluster/commands/queues/defaults.js';
-import type { TaskEntry } from '../../cluster/state/entries.js';
-import { findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { scopedKey } from '../../cluster/state/tasks/unique-keys.js';
-import type { Command, CommandOf } from '../../model/command.js';
-import type { Epoch, TaskId } from '../../model/ids.js';
-import { schedulingQueueOf } from '../../model/queue.js';
-import type { TaskSpec } from '../../model/task.js';
-import { getStopCause } from '../../model/tasks/attempts.js';
-import { isJob } from '../../model/tasks/kind.js';
-import type { ClusterTime } from '../../model/time.js';
-import { nextChangeAt } from '../timers.js';
-import { toWaiting, type WaitingTask } from './new-tasks.js';
-import { type QueueChanges, sumChanges } from './queue-changes.js';
-import { findReleasedTasks } from './released-tasks.js';
+import { withQueueDefaults } from '../../cluster/commands/queues/defaults.ts';
+import type { TaskEntry } from '../../cluster/state/entries.ts';
+import { findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { scopedKey } from '../../cluster/state/tasks/unique-keys.ts';
+import type { Command, CommandOf } from '../../model/command.ts';
+import type { Epoch, TaskId } from '../../model/ids.ts';
+import { schedulingQueueOf } from '../../model/queue.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { getStopCause } from '../../model/tasks/attempts.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { nextChangeAt } from '../timers.ts';
+import { toWaiting, type WaitingTask } from './new-tasks.ts';
+import { type QueueChanges, sumChanges } from './queue-changes.ts';
+import { findReleasedTasks } from './released-tasks.ts';
 
 /**
  * What is known before a batch is predicted: the predictions for all earlier batches, and the

@@ -5,14 +5,14 @@
  * also changes whose *turn* is next.
  */
 
-import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.js';
-import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.js';
-import { fairSlots } from '../../cluster/state/queues/table.js';
-import type { TaskId } from '../../model/ids.js';
-import { schedulingQueueOf } from '../../model/queue.js';
-import type { TaskSpec } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate } from '../../model/util/multimap.js';
+import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.ts';
+import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.ts';
+import { fairSlots } from '../../cluster/state/queues/table.ts';
+import type { TaskId } from '../../model/ids.ts';
+import { schedulingQueueOf } from '../../model/queue.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
 
 /** The attempts of a queue or group that batches in flight start and end. */
 export interface UsageChange {

@@ -4,13 +4,13 @@
  * the graph of dependencies, an *edge* leads from the waiting task B to its *target* A.
  */
 
-import { dueAt } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { scopedKey } from '../../cluster/state/tasks/unique-keys.js';
-import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/workflows/graph-node.js';
-import type { TaskId } from '../../model/ids.js';
-import type { Task } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
+import { dueAt } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { scopedKey } from '../../cluster/state/tasks/unique-keys.ts';
+import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/workflows/graph-node.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { Task } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
 
 /** Limits the work for one batch. */
 const MAX_EDGES = 4096;

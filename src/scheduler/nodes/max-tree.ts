@@ -5,8 +5,8 @@
  * heavier than its parent.
  */
 
-import type { TurnRank } from '../../cluster/state/entries.js';
-import { ranksFirst } from '../../cluster/state/queues/groups.js';
+import type { TurnRank } from '../../cluster/state/entries.ts';
+import { ranksFirst } from '../../cluster/state/queues/groups.ts';
 
 /** An item of a MaxTree, and the subtree below it. */
 export class Branch<Item, Values extends number[]> {

@@ -5,9 +5,9 @@
  * are spread.
  */
 
-import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
-import { countDevices } from '../../cluster/state/nodes/placement.js';
-import { Branch, MaxTree } from './max-tree.js';
+import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.ts';
+import { countDevices } from '../../cluster/state/nodes/placement.ts';
+import { Branch, MaxTree } from './max-tree.ts';
 
 /**
  * The numbers by which nodes are sorted and searched. The constants below are the indexes into this

@@ -11,15 +11,15 @@
  * A task is either spread, and takes the emptiest node, or *packed* onto a full node (packing.ts).
  */
 
-import { pickFields } from '../../cluster/codec/fields.js';
-import { isPausedFor } from '../../cluster/queries/nodes/avoidance.js';
-import type { NodeEntry, NodeLoad, Requirements } from '../../cluster/state/entries.js';
+import { pickFields } from '../../cluster/codec/fields.ts';
+import { isPausedFor } from '../../cluster/queries/nodes/avoidance.ts';
+import type { NodeEntry, NodeLoad, Requirements } from '../../cluster/state/entries.ts';
 import {
   findNodes,
   indexedPairs,
   narrowestSelector,
   selectNode,
-} from '../../cluster/state/nodes/label-index.js';
+} from '../../cluster/state/nodes/label-index.ts';
 import {
   addLoad,
   addUsage,
@@ -30,16 +30,16 @@ import {
   createLoad,
   hasReleased,
   isSuitable,
-} from '../../cluster/state/nodes/placement.js';
-import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
-import { NODE_SPEC } from '../../model/node.js';
-import { type Constraint, NO_DEVICES } from '../../model/task.js';
-import { isJob } from '../../model/tasks/kind.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import { toRunKind } from '../../model/worker-features.js';
-import { Branch } from './max-tree.js';
+} from '../../cluster/state/nodes/placement.ts';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { NODE_ID_LABEL, type NodeId } from '../../model/ids.ts';
+import { NODE_SPEC } from '../../model/node.ts';
+import { type Constraint, NO_DEVICES } from '../../model/task.ts';
+import { isJob } from '../../model/tasks/kind.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { toRunKind } from '../../model/worker-features.ts';
+import { Branch } from './max-tree.ts';
 import {
   CPU,
   createValues,
@@ -55,8 +55,8 @@ import {
   TOTAL_CPU,
   TOTAL_MEMORY,
   TOTAL_SLOTS,
-} from './node-group.js';
-import { isPacked, Packing } from './packing.js';
+} from './node-group.ts';
+import { isPacked, Packing } from './packing.ts';
 
 /**
  * If a label has more values than this, as a host name does, nodes are grouped only by whether they

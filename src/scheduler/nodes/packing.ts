@@ -20,8 +20,8 @@
  * Rules: docs/guides/placement.md.
  */
 
-import type { Requirements } from '../../cluster/state/entries.js';
-import { NO_DEVICES } from '../../model/task.js';
+import type { Requirements } from '../../cluster/state/entries.ts';
+import { NO_DEVICES } from '../../model/task.ts';
 import {
   CPU,
   type IndexedNode,
@@ -30,7 +30,7 @@ import {
   MINUS_DEVICES,
   type NodeGroup,
   type NodeValues,
-} from './node-group.js';
+} from './node-group.ts';
 
 /** Whether the task declares CPU, memory or devices. */
 const isSized = (task: Requirements): boolean =>

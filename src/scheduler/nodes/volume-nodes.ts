@@ -10,19 +10,19 @@
  * 4. The node has fewer volumes.
  */
 
-import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services/services.js';
-import { findCopy, hasForeign } from '../../cluster/queries/volumes.js';
-import type { NodeLoad, Requirements, SchedulingClass } from '../../cluster/state/entries.js';
-import { addUsage, canPlace } from '../../cluster/state/nodes/placement.js';
-import { sumInstances } from '../../cluster/state/services/reserved-room.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../model/access/scope.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import { isLow, type NodeUsage } from '../../model/nodes/usage.js';
-import { getDataNodeIds, getVersion, type Service } from '../../model/service.js';
-import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../../model/task.js';
-import { createSpec, withOptions } from '../../model/tasks/spec.js';
-import { addToSum } from '../../model/util/multimap.js';
+import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services/services.ts';
+import { findCopy, hasForeign } from '../../cluster/queries/volumes.ts';
+import type { NodeLoad, Requirements, SchedulingClass } from '../../cluster/state/entries.ts';
+import { addUsage, canPlace } from '../../cluster/state/nodes/placement.ts';
+import { sumInstances } from '../../cluster/state/services/reserved-room.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../model/access/scope.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import { isLow, type NodeUsage } from '../../model/nodes/usage.ts';
+import { getDataNodeIds, getVersion, type Service } from '../../model/service.ts';
+import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../../model/task.ts';
+import { createSpec, withOptions } from '../../model/tasks/spec.ts';
+import { addToSum } from '../../model/util/multimap.ts';
 
 /** A service, or a class of due jobs with the same requirements, that mounts volumes. */
 export type Writer = ServiceWriter | JobWriter;

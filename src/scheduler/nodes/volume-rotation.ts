@@ -10,13 +10,13 @@
  * Tasks with the same handler and options form a *scheduling class*, and the classes are served in
  * rotation. src/agent/inherit-volumes.ts moves the volumes to their keepers.
  */
-import { mounts } from '../../cluster/queries/volumes.js';
-import type { SchedulingClass } from '../../cluster/state/entries.js';
-import { isSuitable } from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import type { Volume } from '../../model/volume.js';
-import { withoutVolumes } from './volume-nodes.js';
+import { mounts } from '../../cluster/queries/volumes.ts';
+import type { SchedulingClass } from '../../cluster/state/entries.ts';
+import { isSuitable } from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { Volume } from '../../model/volume.ts';
+import { withoutVolumes } from './volume-nodes.ts';
 
 /** How long a node keeps a volume while another node also has tasks for that volume. */
 export const TURN_MS = 5000;

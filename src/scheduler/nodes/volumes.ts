@@ -16,18 +16,18 @@
  * declared has no data, and may be tried elsewhere, while a declared volume is never created again.
  */
 
-import { needsOnlyRoom } from '../../cluster/queries/tasks/preemption.js';
-import { mounts } from '../../cluster/queries/volumes.js';
-import type { Requirements, SchedulingClass } from '../../cluster/state/entries.js';
-import { firstWaiting } from '../../cluster/state/queues/start-order.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import type { CommandOf } from '../../model/command.js';
-import type { NodeId } from '../../model/ids.js';
-import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';
-import { MAX_VOLUMES, type Volume, volumesOf } from '../../model/volume.js';
-import type { FirstWriters } from '../capacity/new-volume-jobs.js';
-import type { Preemptions } from '../capacity/preemptions.js';
-import { NO_CHANGE } from '../services/reconcile.js';
+import { needsOnlyRoom } from '../../cluster/queries/tasks/preemption.ts';
+import { mounts } from '../../cluster/queries/volumes.ts';
+import type { Requirements, SchedulingClass } from '../../cluster/state/entries.ts';
+import { firstWaiting } from '../../cluster/state/queues/start-order.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.ts';
+import type { CommandOf } from '../../model/command.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { getVersion, type Service, toInstanceSpec } from '../../model/service.ts';
+import { MAX_VOLUMES, type Volume, volumesOf } from '../../model/volume.ts';
+import type { FirstWriters } from '../capacity/new-volume-jobs.ts';
+import type { Preemptions } from '../capacity/preemptions.ts';
+import { NO_CHANGE } from '../services/reconcile.ts';
 import {
   hasRoom,
   type JobWriter,
@@ -36,7 +36,7 @@ import {
   type ServiceWriter,
   type Writer,
   withoutVolumes,
-} from './volume-nodes.js';
+} from './volume-nodes.ts';
 
 interface Context extends RankingContext {
   readonly nowMs: number;

@@ -23,17 +23,17 @@
  * Reasons: docs/decisions/tasks.md#the-incremental-scheduler.
  */
 
-import type { SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
-import { narrowestSelector, selectNode } from '../../cluster/state/nodes/label-index.js';
-import { firstUngrouped } from '../../cluster/state/queues/start-order.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { StickyMap } from '../../cluster/state/util/sticky-map.js';
-import { placeOf } from '../../model/task.js';
-import { addTo, deleteFrom } from '../../model/util/multimap.js';
-import { Branch, MaxTree, refresh } from '../nodes/max-tree.js';
-import type { IndexedNode } from '../nodes/node-group.js';
-import { NO_VERSION, type NodeIndex, type Scope } from '../nodes/node-index.js';
-import { takesOneSlot } from '../nodes/packing.js';
+import type { SchedulingClass, TurnRank } from '../../cluster/state/entries.ts';
+import { narrowestSelector, selectNode } from '../../cluster/state/nodes/label-index.ts';
+import { firstUngrouped } from '../../cluster/state/queues/start-order.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { StickyMap } from '../../cluster/state/util/sticky-map.ts';
+import { placeOf } from '../../model/task.ts';
+import { addTo, deleteFrom } from '../../model/util/multimap.ts';
+import { Branch, MaxTree, refresh } from '../nodes/max-tree.ts';
+import type { IndexedNode } from '../nodes/node-group.ts';
+import { NO_VERSION, type NodeIndex, type Scope } from '../nodes/node-index.ts';
+import { takesOneSlot } from '../nodes/packing.ts';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];

@@ -9,12 +9,12 @@
  * subtree: later passes will try it only on nodes that have gained room.
  */
 
-import type { Requirements, SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
-import { ranksFirst } from '../../cluster/state/queues/groups.js';
-import { Heap } from '../../cluster/state/util/heap.js';
-import { schedulingQueueOf } from '../../model/queue.js';
-import type { Reservations } from '../capacity/reservations.js';
-import { type NodeIndex, withResources } from '../nodes/node-index.js';
+import type { Requirements, SchedulingClass, TurnRank } from '../../cluster/state/entries.ts';
+import { ranksFirst } from '../../cluster/state/queues/groups.ts';
+import { Heap } from '../../cluster/state/util/heap.ts';
+import { schedulingQueueOf } from '../../model/queue.ts';
+import type { Reservations } from '../capacity/reservations.ts';
+import { type NodeIndex, withResources } from '../nodes/node-index.ts';
 import {
   type Bucket,
   type ClassBranch,
@@ -22,8 +22,8 @@ import {
   MINUS_MEMORY,
   park,
   parkedAt,
-} from './class-index.js';
-import type { TaskOrder } from './order.js';
+} from './class-index.ts';
+import type { TaskOrder } from './order.ts';
 
 /** A bucket during one pass. */
 interface BucketSearch {

@@ -41,42 +41,42 @@ import type {
   SchedulingClass,
   TaskEntry,
   TurnRank,
-} from '../../cluster/state/entries.js';
+} from '../../cluster/state/entries.ts';
 import {
   findHalt,
   newcomerTurn,
   ranksFirst,
   TURN_INCREMENT,
   urgentFirst,
-} from '../../cluster/state/queues/groups.js';
-import { isPaused } from '../../cluster/state/queues/paused.js';
-import { findSharedLimit } from '../../cluster/state/queues/shared-limits.js';
-import { ungroupedTasks } from '../../cluster/state/queues/start-order.js';
-import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { Heap, setHeapIndex } from '../../cluster/state/util/heap.js';
-import type { TaskId } from '../../model/ids.js';
+} from '../../cluster/state/queues/groups.ts';
+import { isPaused } from '../../cluster/state/queues/paused.ts';
+import { findSharedLimit } from '../../cluster/state/queues/shared-limits.ts';
+import { ungroupedTasks } from '../../cluster/state/queues/start-order.ts';
+import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { Heap, setHeapIndex } from '../../cluster/state/util/heap.ts';
+import type { TaskId } from '../../model/ids.ts';
 import {
   getGroupLimits,
   hasGroupLimits,
   QUEUE_SETTINGS,
   type QueueSettings,
   schedulingQueueOf,
-} from '../../model/queue.js';
-import { countAllowed } from '../../model/queues/rate-limit.js';
-import { placeOf, type TaskSpec } from '../../model/task.js';
-import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import type { InFlight } from '../in-flight/in-flight.js';
-import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.js';
+} from '../../model/queue.ts';
+import { countAllowed } from '../../model/queues/rate-limit.ts';
+import { placeOf, type TaskSpec } from '../../model/task.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import type { InFlight } from '../in-flight/in-flight.ts';
+import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.ts';
 import {
   foreseeTurns,
   type QueueChanges,
   sumChanges,
   type UsageChange,
-} from '../in-flight/queue-changes.js';
-import type { NodeIndex } from '../nodes/node-index.js';
-import { type SharedChange, SharedLimit, sumSharedChanges } from './shared-limits.js';
+} from '../in-flight/queue-changes.ts';
+import type { NodeIndex } from '../nodes/node-index.ts';
+import { type SharedChange, SharedLimit, sumSharedChanges } from './shared-limits.ts';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {

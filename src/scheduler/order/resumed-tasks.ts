@@ -7,9 +7,9 @@
  * has a `begunPlace` between two such numbers, such as 41.5. For other tasks that field is 0.
  */
 
-import type { TaskEntry } from '../../cluster/state/entries.js';
-import { tasksInList } from '../../cluster/state/queues/start-order.js';
-import { FIRST_PLACE, placeOf, type Task } from '../../model/task.js';
+import type { TaskEntry } from '../../cluster/state/entries.ts';
+import { tasksInList } from '../../cluster/state/queues/start-order.ts';
+import { FIRST_PLACE, placeOf, type Task } from '../../model/task.ts';
 
 /** These limit the search for one suspension. */
 const MAX_LISTS = 128;

@@ -10,16 +10,16 @@
  * - Otherwise they share the slots, as all queues do.
  */
 
-import { countFitting, countHandlerStarts } from '../../cluster/queries/nodes/room.js';
-import type { QueueEntry, Requirements } from '../../cluster/state/entries.js';
-import { countActive, findSharedLimit } from '../../cluster/state/queues/shared-limits.js';
-import { StartShares } from '../../cluster/state/queues/start-shares.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { countAllowed } from '../../model/queues/rate-limit.js';
-import type { ClusterTime } from '../../model/time.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import type { QueueChanges } from '../in-flight/queue-changes.js';
-import type { NodeIndex } from '../nodes/node-index.js';
+import { countFitting, countHandlerStarts } from '../../cluster/queries/nodes/room.ts';
+import type { QueueEntry, Requirements } from '../../cluster/state/entries.ts';
+import { countActive, findSharedLimit } from '../../cluster/state/queues/shared-limits.ts';
+import { StartShares } from '../../cluster/state/queues/start-shares.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { countAllowed } from '../../model/queues/rate-limit.ts';
+import type { ClusterTime } from '../../model/time.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import type { QueueChanges } from '../in-flight/queue-changes.ts';
+import type { NodeIndex } from '../nodes/node-index.ts';
 
 /** PERF: bounds the search for room, which is repeated in each pass. */
 const MAX_CHECKED_CLASSES = 32;

@@ -12,8 +12,8 @@
  *   replicas needs a node of its own, and stays on the node that has its data.
  */
 
-import { hasOutdatedReference } from '../../cluster/queries/services/addresses.js';
-import { findDraining, isSlowToStop } from '../../cluster/queries/services/draining.js';
+import { hasOutdatedReference } from '../../cluster/queries/services/addresses.ts';
+import { findDraining, isSlowToStop } from '../../cluster/queries/services/draining.ts';
 import {
   awaitsAdoption,
   countDesired,
@@ -26,9 +26,9 @@ import {
   isLeaving,
   type ObservedInstance,
   observeAll,
-} from '../../cluster/queries/services/services.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
+} from '../../cluster/queries/services/services.ts';
+import type { TaskEntry } from '../../cluster/state/state.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
 import {
   findFallback,
   getVersion,
@@ -37,11 +37,11 @@ import {
   type ServiceVersion,
   toInstanceSpec,
   withoutSurge,
-} from '../../model/service.js';
-import type { TaskSpec } from '../../model/task.js';
-import { getOrCreate } from '../../model/util/multimap.js';
-import { Room } from './free-capacity.js';
-import { fitInstances, type ServiceContext } from './spread.js';
+} from '../../model/service.ts';
+import type { TaskSpec } from '../../model/task.ts';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { Room } from './free-capacity.ts';
+import { fitInstances, type ServiceContext } from './spread.ts';
 
 /** An instance that has been pending for this long is assumed to lack room. */
 export const PATIENCE_MS = 5000;

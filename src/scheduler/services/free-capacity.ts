@@ -13,26 +13,26 @@
  * These assumptions change only this object's copies of the nodes' loads, and never the state.
  */
 
-import { findOpenNodes, type ObservedInstance } from '../../cluster/queries/services/services.js';
-import type { NodeLoad } from '../../cluster/state/entries.js';
+import { findOpenNodes, type ObservedInstance } from '../../cluster/queries/services/services.ts';
+import type { NodeLoad } from '../../cluster/state/entries.ts';
 import {
   addUsage,
   canPlace,
   copyLoad,
   fitsLoad,
   toAmounts,
-} from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
+} from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
 import {
   getDataNodeIds,
   listPortKinds,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../model/service.js';
-import { hasAmounts, scaleAmounts, subtractAmounts } from '../../model/services/replica-places.js';
-import type { TaskSpec } from '../../model/task.js';
+} from '../../model/service.ts';
+import { hasAmounts, scaleAmounts, subtractAmounts } from '../../model/services/replica-places.ts';
+import type { TaskSpec } from '../../model/task.ts';
 
 export const hasStaticPort = ({ template }: ServiceVersion): boolean =>
   listPortKinds(template).length > 0;

@@ -16,18 +16,18 @@ import {
   isExempt,
   isLeaving,
   type ObservedInstance,
-} from '../../cluster/queries/services/services.js';
-import { matches } from '../../cluster/state/nodes/placement.js';
-import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
-import type { ServiceVersion } from '../../model/service.js';
+} from '../../cluster/queries/services/services.ts';
+import { matches } from '../../cluster/state/nodes/placement.ts';
+import type { NodeEntry, TaskEntry } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { ServiceVersion } from '../../model/service.ts';
 import {
   findVersionToKeep,
   keepOldVersion,
   NO_OLD_REPLICAS,
   type OldReplicas,
-} from './old-version.js';
-import { MAX_CHANGES, type Plan } from './plan.js';
+} from './old-version.ts';
+import { MAX_CHANGES, type Plan } from './plan.ts';
 
 /** What an update has used of `maxSurge` and `maxUnavailable`, in nodes. */
 interface UpdateUsage {

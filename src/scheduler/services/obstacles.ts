@@ -8,15 +8,15 @@
 import {
   adviseOnWaiting,
   listWaitingServices,
-} from '../../cluster/queries/deployments/migration-order.js';
-import { findApplicationMove } from '../../cluster/queries/deployments/single-node.js';
-import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.js';
-import { findDraining } from '../../cluster/queries/services/draining.js';
+} from '../../cluster/queries/deployments/migration-order.ts';
+import { findApplicationMove } from '../../cluster/queries/deployments/single-node.ts';
+import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.ts';
+import { findDraining } from '../../cluster/queries/services/draining.ts';
 import {
   describeRolloutGate,
   findBeforeRollout,
-} from '../../cluster/queries/services/rollout-gates.js';
-import { listLostPins } from '../../cluster/queries/services/secrets.js';
+} from '../../cluster/queries/services/rollout-gates.ts';
+import { listLostPins } from '../../cluster/queries/services/secrets.ts';
 import {
   findEligibleNodes,
   findMissingFlag,
@@ -26,28 +26,28 @@ import {
   isLeaving,
   type ObservedInstance,
   observeAll,
-} from '../../cluster/queries/services/services.js';
-import { findAwaitedMember } from '../../cluster/queries/services/update-groups.js';
-import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
-import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/nodes/placement.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { hasRoomForInstance } from '../../cluster/state/usage.js';
-import { inScope, type Scope, scopeOf } from '../../model/access/scope.js';
-import type { NodeId } from '../../model/ids.js';
-import { describeUnset } from '../../model/secret.js';
+} from '../../cluster/queries/services/services.ts';
+import { findAwaitedMember } from '../../cluster/queries/services/update-groups.ts';
+import { findVolumeObstacle } from '../../cluster/queries/volumes.ts';
+import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/nodes/placement.ts';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.ts';
+import { hasRoomForInstance } from '../../cluster/state/usage.ts';
+import { inScope, type Scope, scopeOf } from '../../model/access/scope.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { describeUnset } from '../../model/secret.ts';
 import {
   findSingleWriterMount,
   getVersion,
   isRollingOut,
   type Service,
   toInstanceSpec,
-} from '../../model/service.js';
-import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/task.js';
-import { withOptions } from '../../model/tasks/spec.js';
-import { shell } from '../../model/text/shell.js';
-import { findObstacles } from '../explain/filters.js';
-import { Room } from './free-capacity.js';
+} from '../../model/service.ts';
+import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/task.ts';
+import { withOptions } from '../../model/tasks/spec.ts';
+import { shell } from '../../model/text/shell.ts';
+import { findObstacles } from '../explain/filters.ts';
+import { Room } from './free-capacity.ts';
 
 /**
  * A pending instance counts as blocked only after this long, because every new instance is briefly

@@ -22,25 +22,25 @@
  * Reasons: docs/decisions/services.md#old-successors.
  */
 
-import { findCrashLoop } from '../../cluster/queries/services/crash-loops.js';
-import { isKeptForProbation } from '../../cluster/queries/services/probation.js';
-import { keepsFailing } from '../../cluster/queries/services/replica-places.js';
-import type { ObservedInstance } from '../../cluster/queries/services/services.js';
-import type { NodeLoad } from '../../cluster/state/entries.js';
-import { fitsLoad } from '../../cluster/state/nodes/placement.js';
-import type { NodeEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
+import { findCrashLoop } from '../../cluster/queries/services/crash-loops.ts';
+import { isKeptForProbation } from '../../cluster/queries/services/probation.ts';
+import { keepsFailing } from '../../cluster/queries/services/replica-places.ts';
+import type { ObservedInstance } from '../../cluster/queries/services/services.ts';
+import type { NodeLoad } from '../../cluster/state/entries.ts';
+import { fitsLoad } from '../../cluster/state/nodes/placement.ts';
+import type { NodeEntry } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
 import {
   mustRunAlone,
   type Place,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../model/service.js';
-import { must } from '../../model/util/invariant.js';
-import { createSpread } from './placer.js';
-import type { Plan } from './plan.js';
-import { fitInstances } from './spread.js';
+} from '../../model/service.ts';
+import { must } from '../../model/util/invariant.ts';
+import { createSpread } from './placer.ts';
+import type { Plan } from './plan.ts';
+import { fitInstances } from './spread.ts';
 
 type Loads = Map<NodeEntry, NodeLoad>;
 

@@ -13,21 +13,21 @@
  * waits for one particular node, or it takes the first room that the scheduler finds.
  */
 
-import { keepsFailing } from '../../cluster/queries/services/replica-places.js';
-import { isLeaving, type ObservedInstance } from '../../cluster/queries/services/services.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
+import { keepsFailing } from '../../cluster/queries/services/replica-places.ts';
+import { isLeaving, type ObservedInstance } from '../../cluster/queries/services/services.ts';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
+import type { TaskEntry } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
 import {
   getDataNodeIds,
   isSingleWriter,
   type Place,
   type ServiceVersion,
-} from '../../model/service.js';
-import { PATIENCE_MS } from './facts.js';
-import { hasStaticPort } from './free-capacity.js';
-import type { Plan } from './plan.js';
-import { Spread } from './spread.js';
+} from '../../model/service.ts';
+import { PATIENCE_MS } from './facts.ts';
+import { hasStaticPort } from './free-capacity.ts';
+import type { Plan } from './plan.ts';
+import { Spread } from './spread.ts';
 
 /** An instance that is still pending on its chosen node after this long may be placed again. */
 const NODE_PATIENCE_MS = 2000;

@@ -9,25 +9,25 @@
  * instances that remain after the stops that the plan has accepted.
  */
 
-import { hasOutdatedReference } from '../../cluster/queries/services/addresses.js';
-import { listUncheckedNodes } from '../../cluster/queries/services/preflights.js';
-import { isKeptForProbation } from '../../cluster/queries/services/probation.js';
+import { hasOutdatedReference } from '../../cluster/queries/services/addresses.ts';
+import { listUncheckedNodes } from '../../cluster/queries/services/preflights.ts';
+import { isKeptForProbation } from '../../cluster/queries/services/probation.ts';
 import {
   hasUnsuitableNode,
   type ObservedInstance,
-} from '../../cluster/queries/services/services.js';
+} from '../../cluster/queries/services/services.ts';
 import {
   findOutgoingSubmitter,
   isOnStandby,
-} from '../../cluster/queries/services/standby-workers.js';
-import { findAwaitedMember } from '../../cluster/queries/services/update-groups.js';
-import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { hasRoomForInstance } from '../../cluster/state/usage.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import type { InstancePlacement, Service, ServiceChange } from '../../model/service.js';
-import { isApplicationElsewhere, isExclusive, ServiceFacts } from './facts.js';
-import type { ServiceContext } from './spread.js';
+} from '../../cluster/queries/services/standby-workers.ts';
+import { findAwaitedMember } from '../../cluster/queries/services/update-groups.ts';
+import { ALL_SERVICES } from '../../cluster/state/queues/paused.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { hasRoomForInstance } from '../../cluster/state/usage.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import type { InstancePlacement, Service, ServiceChange } from '../../model/service.ts';
+import { isApplicationElsewhere, isExclusive, ServiceFacts } from './facts.ts';
+import type { ServiceContext } from './spread.ts';
 
 /** One rule starts or stops at most this many instances in one plan. */
 export const MAX_CHANGES = 256;

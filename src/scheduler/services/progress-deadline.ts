@@ -4,30 +4,30 @@
  * rollout is not overdue while it waits for something that has a deadline of its own.
  */
 
-import { listPrunedInTheWay } from '../../cluster/queries/deployments/pruned-services.js';
-import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.js';
-import { isPreflightRunning } from '../../cluster/queries/services/preflights.js';
+import { listPrunedInTheWay } from '../../cluster/queries/deployments/pruned-services.ts';
+import { awaitsWorker } from '../../cluster/queries/services/awaited-workers.ts';
+import { isPreflightRunning } from '../../cluster/queries/services/preflights.ts';
 import {
   findAwaitedService,
   findBeforeRollout,
   isInCycle,
   waitsForDeployment,
-} from '../../cluster/queries/services/rollout-gates.js';
-import type { ObservedInstance } from '../../cluster/queries/services/services.js';
-import { listPossibleSubmitters } from '../../cluster/queries/services/standby-workers.js';
-import { listOtherMembers } from '../../cluster/queries/services/update-groups.js';
+} from '../../cluster/queries/services/rollout-gates.ts';
+import type { ObservedInstance } from '../../cluster/queries/services/services.ts';
+import { listPossibleSubmitters } from '../../cluster/queries/services/standby-workers.ts';
+import { listOtherMembers } from '../../cluster/queries/services/update-groups.ts';
 import {
   findCurrentProbation,
   getVersion,
   isRollingOut,
   type Service,
-} from '../../model/service.js';
-import { getLatestWaitEnd } from '../../model/services/probation.js';
-import { formatExactDuration } from '../../model/text/durations.js';
-import { ServiceFacts } from './facts.js';
-import { Room } from './free-capacity.js';
-import { findObstacle } from './obstacles.js';
-import type { ServiceContext } from './spread.js';
+} from '../../model/service.ts';
+import { getLatestWaitEnd } from '../../model/services/probation.ts';
+import { formatExactDuration } from '../../model/text/durations.ts';
+import { ServiceFacts } from './facts.ts';
+import { Room } from './free-capacity.ts';
+import { findObstacle } from './obstacles.ts';
+import type { ServiceContext } from './spread.ts';
 
 /**
  * The services of an update group wait for each other, so progress of any member counts for all.

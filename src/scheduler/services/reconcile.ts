@@ -12,34 +12,34 @@
  * Rules: docs/guides/services.md.
  */
 
-import { isAboutToReturn } from '../../cluster/queries/deployments/deployments.js';
-import { findApplicationMove } from '../../cluster/queries/deployments/single-node.js';
-import { followReferences } from '../../cluster/queries/services/addresses.js';
-import { findPlaces } from '../../cluster/queries/services/replica-places.js';
+import { isAboutToReturn } from '../../cluster/queries/deployments/deployments.ts';
+import { findApplicationMove } from '../../cluster/queries/deployments/single-node.ts';
+import { followReferences } from '../../cluster/queries/services/addresses.ts';
+import { findPlaces } from '../../cluster/queries/services/replica-places.ts';
 import {
   findBeforeRollout,
   findFailedDependency,
   findGateAction,
   findLostBeforeRollout,
   findPreflightChange,
-} from '../../cluster/queries/services/rollout-gates.js';
-import { isSame, type ObservedInstance } from '../../cluster/queries/services/services.js';
-import type { NodeId } from '../../model/ids.js';
+} from '../../cluster/queries/services/rollout-gates.ts';
+import { isSame, type ObservedInstance } from '../../cluster/queries/services/services.ts';
+import type { NodeId } from '../../model/ids.ts';
 import {
   asRunning,
   findCurrentProbation,
   getVersion,
   type Service,
   type ServiceChange,
-} from '../../model/service.js';
-import { findVerdict } from '../../model/services/probation.js';
-import { planGlobal } from './global.js';
-import { Plan } from './plan.js';
-import { describeOverdue, isGateOverdue, isOverdue } from './progress-deadline.js';
-import { planPlaces } from './replica-places.js';
-import { planReplicated } from './replicated.js';
-import type { ServiceContext } from './spread.js';
-import { replaceUnhealthy, stopUnhealthy } from './unhealthy.js';
+} from '../../model/service.ts';
+import { findVerdict } from '../../model/services/probation.ts';
+import { planGlobal } from './global.ts';
+import { Plan } from './plan.ts';
+import { describeOverdue, isGateOverdue, isOverdue } from './progress-deadline.ts';
+import { planPlaces } from './replica-places.ts';
+import { planReplicated } from './replicated.ts';
+import type { ServiceContext } from './spread.ts';
+import { replaceUnhealthy, stopUnhealthy } from './unhealthy.ts';
 
 export const NO_CHANGE: ServiceChange = {
   stop: [],

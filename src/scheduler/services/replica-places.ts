@@ -10,27 +10,27 @@
  * This file chooses the nodes on which to reserve room in advance in those cases.
  */
 
-import { findFittingNodes } from '../../cluster/queries/services/preflights.js';
-import { keepsFailing } from '../../cluster/queries/services/replica-places.js';
+import { findFittingNodes } from '../../cluster/queries/services/preflights.ts';
+import { keepsFailing } from '../../cluster/queries/services/replica-places.ts';
 import {
   isRuledOutByLabels,
   type ObservedInstance,
   observeAll,
-} from '../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
+} from '../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
 import {
   getDataNodeIds,
   getVersion,
   isRollingOut,
   isSingleWriter,
   type Service,
-} from '../../model/service.js';
-import { findUnboundReplica, hasRoomInstead } from '../capacity/room-for-replicas.js';
-import { isApplicationElsewhere } from './facts.js';
-import { hasStaticPort } from './free-capacity.js';
-import { getMaxStarts } from './plan.js';
-import { type ServiceContext, Spread } from './spread.js';
+} from '../../model/service.ts';
+import { findUnboundReplica, hasRoomInstead } from '../capacity/room-for-replicas.ts';
+import { isApplicationElsewhere } from './facts.ts';
+import { hasStaticPort } from './free-capacity.ts';
+import { getMaxStarts } from './plan.ts';
+import { type ServiceContext, Spread } from './spread.ts';
 
 /** Returns a node for each place to add. */
 export function planPlaces(context: ServiceContext, service: Service): NodeId[] {

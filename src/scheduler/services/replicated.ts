@@ -36,20 +36,20 @@
  * chooses the nodes. facts.ts explains the terms. Rules: docs/guides/services.md.
  */
 
-import { type ObservedInstance, wasStable } from '../../cluster/queries/services/services.js';
-import type { NodeId } from '../../model/ids.js';
-import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.js';
+import { type ObservedInstance, wasStable } from '../../cluster/queries/services/services.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.ts';
 import {
   findVersionToKeep,
   hasServed,
   keepOldVersion,
   NO_OLD_REPLICAS,
   type OldReplicas,
-} from './old-version.js';
-import { Placer } from './placer.js';
-import type { Plan } from './plan.js';
-import { scaleDown, stopOutdated } from './stops.js';
-import { computeTargets, type Targets } from './targets.js';
+} from './old-version.ts';
+import { Placer } from './placer.ts';
+import type { Plan } from './plan.ts';
+import { scaleDown, stopOutdated } from './stops.ts';
+import { computeTargets, type Targets } from './targets.ts';
 
 /** Returns whether the service is as it should be. `unhealthy` is the instance to replace next. */
 export const planReplicated = (plan: Plan, replicas: number, unhealthy?: ObservedInstance) =>

@@ -10,25 +10,25 @@
 import {
   isPlacedOn,
   listPrivateDependencies,
-} from '../../cluster/queries/services/private-dependencies.js';
-import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services/services.js';
-import type { NodeLoad } from '../../cluster/state/entries.js';
+} from '../../cluster/queries/services/private-dependencies.ts';
+import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services/services.ts';
+import type { NodeLoad } from '../../cluster/state/entries.ts';
 import {
   addUsage,
   canPlace,
   copyLoad,
   fitsLoad,
   getLabel,
-} from '../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
+} from '../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../model/ids.ts';
 import {
   type Place,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../model/service.js';
-import type { TaskSpec } from '../../model/task.js';
+} from '../../model/service.ts';
+import type { TaskSpec } from '../../model/task.ts';
 
 /** The state, and what else the leader knows, for one pass over the services. */
 export interface ServiceContext {

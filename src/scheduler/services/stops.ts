@@ -7,14 +7,14 @@
  * replacement, so it can be stopped whether or not there is room.
  */
 
-import { getRole } from '../../cluster/queries/services/probation.js';
-import type { ObservedInstance } from '../../cluster/queries/services/services.js';
-import type { NodeId } from '../../model/ids.js';
-import { Room } from './free-capacity.js';
-import { createSpread } from './placer.js';
-import { MAX_CHANGES, type Plan } from './plan.js';
-import type { Spread } from './spread.js';
-import type { Targets } from './targets.js';
+import { getRole } from '../../cluster/queries/services/probation.ts';
+import type { ObservedInstance } from '../../cluster/queries/services/services.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { Room } from './free-capacity.ts';
+import { createSpread } from './placer.ts';
+import { MAX_CHANGES, type Plan } from './plan.ts';
+import type { Spread } from './spread.ts';
+import type { Targets } from './targets.ts';
 
 /**
  * The order in which surplus instances are stopped. Available instances come after all of these.

@@ -8,10 +8,10 @@
  *   The new version is then *hopeless*, and all five old instances are kept.
  */
 
-import { findOpenNodes, fitsLater } from '../../cluster/queries/services/services.js';
-import { isSingleWriter, type ServiceVersion } from '../../model/service.js';
-import { isExclusive } from './facts.js';
-import type { Plan } from './plan.js';
+import { findOpenNodes, fitsLater } from '../../cluster/queries/services/services.ts';
+import { isSingleWriter, type ServiceVersion } from '../../model/service.ts';
+import { isExclusive } from './facts.ts';
+import type { Plan } from './plan.ts';
 
 export interface Targets {
   /** How many instances of the desired version should run. */

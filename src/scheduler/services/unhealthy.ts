@@ -5,8 +5,8 @@
  * serves, or once it has been unhealthy for `healthyDeadline` and no other restart is under way.
  */
 
-import type { ObservedInstance } from '../../cluster/queries/services/services.js';
-import type { Plan } from './plan.js';
+import type { ObservedInstance } from '../../cluster/queries/services/services.ts';
+import type { Plan } from './plan.ts';
 
 export function stopUnhealthy(plan: Plan, observed: ObservedInstance): void {
   plan.stop(observed, `it is unhealthy: ${observed.instance.status?.message}`, { isFailure: true });

@@ -9,7 +9,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { pipeline } from 'node:stream/promises';
 import { promisify } from 'node:util';
-import type { VolumeTaskContext } from './context.js';
+import type { VolumeTaskContext } from './context.ts';
 
 /** Leaves out TAR_OPTIONS, which could change the archive, and makes tar's messages English. */
 const getEnvironment = () => ({ PATH: process.env['PATH'], LC_ALL: 'C' });

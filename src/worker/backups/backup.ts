@@ -3,19 +3,19 @@
  * store.
  */
 import { createGzip } from 'node:zlib';
-import { encrypt } from '../../backups/age.js';
-import type { DumpCommands } from '../../model/backups/volumes.js';
-import { must } from '../../model/util/invariant.js';
-import { isSameVolume, type VolumeRef } from '../../model/volume.js';
-import type { StepResults } from '../../protocol/backups/volume-steps.js';
-import { pause } from '../../shared/clock.js';
-import type { InstanceAttempt } from '../services/instance.js';
-import { readArchive } from './archive.js';
-import { readDump } from './commands.js';
-import { announce, takeStep, type VolumeTaskContext } from './context.js';
-import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
-import { withIdleTimeout } from './idle-timeout.js';
-import { CHUNK_BYTES, through, upload } from './transfer.js';
+import { encrypt } from '../../backups/age.ts';
+import type { DumpCommands } from '../../model/backups/volumes.ts';
+import { must } from '../../model/util/invariant.ts';
+import { isSameVolume, type VolumeRef } from '../../model/volume.ts';
+import type { StepResults } from '../../protocol/backups/volume-steps.ts';
+import { pause } from '../../shared/clock.ts';
+import type { InstanceAttempt } from '../services/instance.ts';
+import { readArchive } from './archive.ts';
+import { readDump } from './commands.ts';
+import { announce, takeStep, type VolumeTaskContext } from './context.ts';
+import { DumpInterruptedError, IdleDumpError } from './dump-errors.ts';
+import { withIdleTimeout } from './idle-timeout.ts';
+import { CHUNK_BYTES, through, upload } from './transfer.ts';
 
 /**
  * PERF: the default level 6 makes a dump only slightly smaller, and takes twice the CPU from a

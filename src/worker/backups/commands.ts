@@ -6,11 +6,11 @@
  * `OutputCopier` (executors/docker/command.ts) reads on despite the pause whenever the command may
  * have exited. With a slow engine that can happen repeatedly, and the queue then keeps growing.
  */
-import type { VolumeRef } from '../../model/volume.js';
-import type { CommandOutput, RunningCommand } from '../executors/command.js';
-import { SecretMask } from '../executors/secret-mask.js';
-import type { InstanceAttempt } from '../services/instance.js';
-import type { VolumeTaskContext } from './context.js';
+import type { VolumeRef } from '../../model/volume.ts';
+import type { CommandOutput, RunningCommand } from '../executors/command.ts';
+import { SecretMask } from '../executors/secret-mask.ts';
+import type { InstanceAttempt } from '../services/instance.ts';
+import type { VolumeTaskContext } from './context.ts';
 
 /**
  * The command is paused when the queue has this size, and resumed when the queue is empty. This is

@@ -1,20 +1,20 @@
 /* What all parts of a backup or a restore share on the worker, and how they call the leader. */
 
-import { OUTAGE_PAUSES_MS } from '../../backups/object-store.js';
-import { isRequestAtFault } from '../../client/transport/response.js';
-import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
-import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { pause } from '../../shared/clock.js';
-import { callLeader, type LeaderAccess } from '../connection/call-leader.js';
-import { CALL_TIMEOUT_MS } from '../connection/port.js';
-import type { Executor, ExecutorHooks } from '../executors/executor.js';
-import type { AttemptOutput } from '../executors/output.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { InstanceHost } from '../services/instance.js';
-import type { StagedVolumes } from '../volumes/staged-volumes.js';
-import type { Volumes } from '../volumes/volumes.js';
+import { OUTAGE_PAUSES_MS } from '../../backups/object-store.ts';
+import { isRequestAtFault } from '../../client/transport/response.ts';
+import type { VolumeStep } from '../../protocol/backups/volume-schemas.ts';
+import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { pause } from '../../shared/clock.ts';
+import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
+import { CALL_TIMEOUT_MS } from '../connection/port.ts';
+import type { Executor, ExecutorHooks } from '../executors/executor.ts';
+import type { AttemptOutput } from '../executors/output.ts';
+import type { AttemptResources } from '../resources/attempt-resources.ts';
+import type { InstanceHost } from '../services/instance.ts';
+import type { StagedVolumes } from '../volumes/staged-volumes.ts';
+import type { Volumes } from '../volumes/volumes.ts';
 
 /** A step that takes longer is sent again, and then waits for the work that is under way. */
 const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;

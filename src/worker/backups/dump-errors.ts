@@ -1,4 +1,4 @@
-import { formatExactDuration } from '../../model/text/durations.js';
+import { formatExactDuration } from '../../model/text/durations.ts';
 
 /**
  * A dump has written nothing for too long. Its task fails at once, so that the alert is not hours

@@ -1,5 +1,5 @@
-import type { Clock } from '../../shared/clock.js';
-import { IdleDumpError } from './dump-errors.js';
+import type { Clock } from '../../shared/clock.ts';
+import { IdleDumpError } from './dump-errors.ts';
 
 /**
  * Yields the chunks of a dump, and throws an IdleDumpError if the next chunk takes longer than

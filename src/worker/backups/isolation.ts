@@ -9,13 +9,13 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { opendir, realpath, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isWithin } from '../../cluster/queries/services/services.js';
-import type { ContainerRun } from '../../model/task.js';
-import { toVolumeReference } from '../../model/volume.js';
-import type { Loader } from '../../protocol/backups/volume-steps.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { AdvisedError, announce, type RestoreContext } from './context.js';
-import { type OpenSandbox, openSandbox } from './sandbox.js';
+import { isWithin } from '../../cluster/queries/services/services.ts';
+import type { ContainerRun } from '../../model/task.ts';
+import { toVolumeReference } from '../../model/volume.ts';
+import type { Loader } from '../../protocol/backups/volume-steps.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { AdvisedError, announce, type RestoreContext } from './context.ts';
+import { type OpenSandbox, openSandbox } from './sandbox.ts';
 
 /** A test looks at this many entries of a read-only mount to make sure that none is a socket. */
 const MAX_MOUNT_ENTRIES = 100_000;

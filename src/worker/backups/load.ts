@@ -5,15 +5,15 @@
  */
 import { chown, mkdir, opendir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { must } from '../../model/util/invariant.js';
-import { toVolumeReference } from '../../model/volume.js';
-import type { Loader } from '../../protocol/backups/volume-steps.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { RestoredFile } from '../resources/attempt-resources.js';
-import { loadDump } from './commands.js';
-import { announce, type RestoreContext } from './context.js';
-import { type CheckedDump, checkRestored } from './restore-check.js';
-import { prepareTemporaryRun, withTemporaryInstance } from './temporary-instance.js';
+import { must } from '../../model/util/invariant.ts';
+import { toVolumeReference } from '../../model/volume.ts';
+import type { Loader } from '../../protocol/backups/volume-steps.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { RestoredFile } from '../resources/attempt-resources.ts';
+import { loadDump } from './commands.ts';
+import { announce, type RestoreContext } from './context.ts';
+import { type CheckedDump, checkRestored } from './restore-check.ts';
+import { prepareTemporaryRun, withTemporaryInstance } from './temporary-instance.ts';
 
 /** A dump in the store that has been read to its end once. */
 export interface StoredDump {

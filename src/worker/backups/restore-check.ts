@@ -6,14 +6,14 @@
  * dumps that data, and compares the dump's size with the backup's size.
  */
 
-import { must } from '../../model/util/invariant.js';
-import type { DumpCheck, Loader } from '../../protocol/backups/volume-steps.js';
-import { pause } from '../../shared/clock.js';
-import type { InstanceAttempt } from '../services/instance.js';
-import { readDump } from './commands.js';
-import { AdvisedError, announce, type RestoreContext } from './context.js';
-import { withIdleTimeout } from './idle-timeout.js';
-import { type TemporaryInstanceOptions, withTemporaryInstance } from './temporary-instance.js';
+import { must } from '../../model/util/invariant.ts';
+import type { DumpCheck, Loader } from '../../protocol/backups/volume-steps.ts';
+import { pause } from '../../shared/clock.ts';
+import type { InstanceAttempt } from '../services/instance.ts';
+import { readDump } from './commands.ts';
+import { AdvisedError, announce, type RestoreContext } from './context.ts';
+import { withIdleTimeout } from './idle-timeout.ts';
+import { type TemporaryInstanceOptions, withTemporaryInstance } from './temporary-instance.ts';
 
 /** A dump of the restored data must have this share of the backup's uncompressed size. */
 const MIN_SHARE = 0.5;

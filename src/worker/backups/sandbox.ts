@@ -19,7 +19,7 @@
 import { execFile, spawn } from 'node:child_process';
 import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { promisify } from 'node:util';
-import type { Sandbox } from '../resources/attempt-resources.js';
+import type { Sandbox } from '../resources/attempt-resources.ts';
 
 export interface SandboxOptions {
   /** The directories that must be unreachable. They need not exist. */

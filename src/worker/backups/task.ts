@@ -1,14 +1,14 @@
-import { must } from '../../model/util/invariant.js';
+import { must } from '../../model/util/invariant.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
   type StopReason,
   stoppedOutcome,
-} from '../executors/executor.js';
-import { AttemptOutput } from '../executors/output.js';
-import { AdvisedError, type VolumeTaskContext, type VolumeTaskHost } from './context.js';
-import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
+} from '../executors/executor.ts';
+import { AttemptOutput } from '../executors/output.ts';
+import { AdvisedError, type VolumeTaskContext, type VolumeTaskHost } from './context.ts';
+import { DumpInterruptedError, IdleDumpError } from './dump-errors.ts';
 
 /**
  * Runs an attempt that backs up or restores volumes. No program of the user's runs outside an
@@ -27,10 +27,10 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
         try {
           // Most workers never need this code, so they do not load it.
           if (isRestore) {
-            const { restore } = await import('./restore.js');
+            const { restore } = await import('./restore.ts');
             await restore(context);
           } else {
-            const { backUp } = await import('./backup.js');
+            const { backUp } = await import('./backup.ts');
             await backUp(context, resources?.volumes?.[0]?.path as string);
           }
 

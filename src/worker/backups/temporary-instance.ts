@@ -5,26 +5,26 @@
  * has only its own loopback interface.
  */
 
-import { toLocalName } from '../../model/application.js';
-import { SERVICE_ROWS } from '../../model/options/service.js';
+import { toLocalName } from '../../model/application.ts';
+import { SERVICE_ROWS } from '../../model/options/service.ts';
 import {
   findDefaultPort,
   type HealthCheck,
   type InstanceOptions,
   type InstanceStatus,
-} from '../../model/service.js';
-import { must } from '../../model/util/invariant.js';
-import type { Loader } from '../../protocol/backups/volume-steps.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { pause } from '../../shared/clock.js';
-import { SecretMask } from '../executors/secret-mask.js';
-import { openTo, setOwnerOnce } from '../executors/volume-access.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import { InstanceAttempt } from '../services/instance.js';
-import { announce, type RestoreContext } from './context.js';
-import { isolateProgram, isolateRun } from './isolation.js';
-import type { OpenSandbox } from './sandbox.js';
-import { refuseStaticPorts, TCP_TABLES, waitingForPorts } from './temporary-ports.js';
+} from '../../model/service.ts';
+import { must } from '../../model/util/invariant.ts';
+import type { Loader } from '../../protocol/backups/volume-steps.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { pause } from '../../shared/clock.ts';
+import { SecretMask } from '../executors/secret-mask.ts';
+import { openTo, setOwnerOnce } from '../executors/volume-access.ts';
+import type { AttemptResources } from '../resources/attempt-resources.ts';
+import { InstanceAttempt } from '../services/instance.ts';
+import { announce, type RestoreContext } from './context.ts';
+import { isolateProgram, isolateRun } from './isolation.ts';
+import type { OpenSandbox } from './sandbox.ts';
+import { refuseStaticPorts, TCP_TABLES, waitingForPorts } from './temporary-ports.ts';
 
 const POLL_MS = 100;
 /** How a listening socket looks in the kernel's tables: it has no remote port, and the state 0A. */

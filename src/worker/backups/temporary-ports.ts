@@ -3,14 +3,14 @@
  * A program must not open a port at which clients could reach it, and a container is not ready
  * before it has opened a port.
  */
-import type { HealthCheck } from '../../model/service.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { pause } from '../../shared/clock.js';
-import type { Executor, StartedContainer } from '../executors/executor.js';
-import type { PortBinding } from '../resources/attempt-resources.js';
-import { checkTcp } from '../services/checks.js';
-import type { VolumeTaskContext } from './context.js';
-import { type OpenSandbox, parseListeningPorts } from './sandbox.js';
+import type { HealthCheck } from '../../model/service.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { pause } from '../../shared/clock.ts';
+import type { Executor, StartedContainer } from '../executors/executor.ts';
+import type { PortBinding } from '../resources/attempt-resources.ts';
+import { checkTcp } from '../services/checks.ts';
+import type { VolumeTaskContext } from './context.ts';
+import { type OpenSandbox, parseListeningPorts } from './sandbox.ts';
 
 const POLL_MS = 100;
 const CONNECT_MS = 1000;

@@ -7,10 +7,10 @@ import { request as requestHttps } from 'node:https';
 import type { Transform } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
-import type { Part } from '../../backups/object-store.js';
-import { describeRefusal } from '../../backups/s3-errors.js';
-import { PART_BYTES, splitIntoParts } from '../../backups/upload.js';
-import { takeStep, type VolumeTaskContext, waitToRetry } from './context.js';
+import type { Part } from '../../backups/object-store.ts';
+import { describeRefusal } from '../../backups/s3-errors.ts';
+import { PART_BYTES, splitIntoParts } from '../../backups/upload.ts';
+import { takeStep, type VolumeTaskContext, waitToRetry } from './context.ts';
 
 const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PARTS = 10_000;

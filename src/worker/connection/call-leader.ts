@@ -1,7 +1,7 @@
-import { isRequestAtFault } from '../../client/transport/response.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort } from './port.js';
+import { isRequestAtFault } from '../../client/transport/response.ts';
+import { QuorateError } from '../../protocol/errors.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from './port.ts';
 
 const RETRY_MS = 250;
 

@@ -1,19 +1,19 @@
-import { LineQueue } from '../../client/transport/line-queue.js';
-import { unreachable } from '../../client/transport/response.js';
-import type { ClusterRef } from '../../protocol/cluster-timeline.js';
-import type { Problem } from '../../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../protocol/http.js';
-import type { RouteName } from '../../protocol/routes.js';
-import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
-import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import type { RequestResult, StreamResult } from '../../protocol/transport.js';
-import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/worker-messages.js';
-import type { Clock } from '../../shared/clock.js';
-import { SharedLease } from '../shared/lease.js';
-import { PrefetchClaims } from '../shared/prefetch-claims.js';
-import type { ConnectionCommand, ConnectionEvent } from './messages.js';
-import type { ConnectionPort, HeartbeatConfig, LeaseTerms, ReportedItem } from './port.js';
+import { LineQueue } from '../../client/transport/line-queue.ts';
+import { unreachable } from '../../client/transport/response.ts';
+import type { ClusterRef } from '../../protocol/cluster-timeline.ts';
+import type { Problem } from '../../protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../../protocol/http.ts';
+import type { RouteName } from '../../protocol/routes.ts';
+import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.ts';
+import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.ts';
+import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
+import type { RequestResult, StreamResult } from '../../protocol/transport.ts';
+import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/worker-messages.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { SharedLease } from '../shared/lease.ts';
+import { PrefetchClaims } from '../shared/prefetch-claims.ts';
+import type { ConnectionCommand, ConnectionEvent } from './messages.ts';
+import type { ConnectionPort, HeartbeatConfig, LeaseTerms, ReportedItem } from './port.ts';
 
 type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
 interface ResponseListener {

@@ -4,9 +4,9 @@
  * worker's calls, because the worker cannot reach the leader.
  */
 
-import type { Problem } from '../../protocol/errors.js';
-import type { LeaderInfo, Socket } from '../../protocol/worker-messages.js';
-import type { Timer } from '../../shared/clock.js';
+import type { Problem } from '../../protocol/errors.ts';
+import type { LeaderInfo, Socket } from '../../protocol/worker-messages.ts';
+import type { Timer } from '../../shared/clock.ts';
 
 /** The connection to one manager, and what the worker knows about that manager. */
 export interface Connection {

@@ -1,19 +1,19 @@
 /** The other side of thread.ts: holds the connections of workers, and watches their main loop. */
-import type { Dial } from '../../protocol/worker-messages.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
-import type { WorkerCredentials } from './keys.js';
-import { watchMainLoop } from './main-loop.js';
-import { ManagerConnections } from './manager-connections.js';
-import type { ConnectionCommand, ConnectionEvent } from './messages.js';
+import type { Dial } from '../../protocol/worker-messages.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { systemRandom } from '../../shared/random.ts';
+import type { WorkerCredentials } from './keys.ts';
+import { watchMainLoop } from './main-loop.ts';
+import { ManagerConnections } from './manager-connections.ts';
+import type { ConnectionCommand, ConnectionEvent } from './messages.ts';
 import {
   type CredentialsCommand,
   type Envelope,
   MESSAGE_COUNT,
   sharedClock,
   type ThreadData,
-} from './thread.js';
-import type { Warn } from './token-rotation.js';
+} from './thread.ts';
+import type { Warn } from './token-rotation.ts';
 
 /** Creates what opens the sockets of one worker. */
 export type OpenDialer = (

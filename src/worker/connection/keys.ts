@@ -2,27 +2,27 @@ import { createPublicKey, generateKeyPair, sign, X509Certificate } from 'node:cr
 import { readFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
-import { replaceFileSync } from '../../../storage/files.js';
-import { clusterDigest } from '../../client/access/fetch-ca.js';
+import { replaceFileSync } from '../../../storage/files.ts';
+import { clusterDigest } from '../../client/access/fetch-ca.ts';
 import {
   CLUSTER_NAME,
   createTrust,
   isManager,
   type TlsOptions,
-} from '../../client/access/trust.js';
+} from '../../client/access/trust.ts';
 import {
   createHttpTransport,
   type HttpTransportOptions,
-} from '../../client/transport/http-call.js';
-import type { WallTime } from '../../model/time.js';
-import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
-import { type ErrorCode, fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
-import type { RequestInput } from '../../protocol/http.js';
-import type { CertificateBody } from '../../protocol/schemas/access.js';
-import { parseToken, pinsCa } from '../../protocol/token.js';
-import type { RequestResult, Unreachable } from '../../protocol/transport.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { describeRefusal, isRefusal, type Warn } from './token-rotation.js';
+} from '../../client/transport/http-call.ts';
+import type { WallTime } from '../../model/time.ts';
+import { parseCertificateSubject } from '../../protocol/certificate-subject.ts';
+import { type ErrorCode, fromProblem, isPermanent, QuorateError } from '../../protocol/errors.ts';
+import type { RequestInput } from '../../protocol/http.ts';
+import type { CertificateBody } from '../../protocol/schemas/access.ts';
+import { parseToken, pinsCa } from '../../protocol/token.ts';
+import type { RequestResult, Unreachable } from '../../protocol/transport.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { describeRefusal, isRefusal, type Warn } from './token-rotation.ts';
 
 /** The credentials of a worker. */
 export interface WorkerCredentials {

@@ -1,8 +1,8 @@
-import type { MonotonicTime } from '../../model/time.js';
-import type { BodyOf } from '../../protocol/http.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { SharedLease } from '../shared/lease.js';
-import type { LeaseTerms } from './port.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { BodyOf } from '../../protocol/http.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { SharedLease } from '../shared/lease.ts';
+import type { LeaseTerms } from './port.ts';
 
 /** The renewal interval, as a share of a lease. */
 const RENEW_SHARE = 1 / 5;

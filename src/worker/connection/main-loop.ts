@@ -8,10 +8,10 @@
  *   made that call, so the call hangs only once it has outlasted the limits of all of them.
  */
 import { write } from 'node:fs';
-import { systemClock } from '../../shared/clock.js';
-import { IS_DEBUGGED, LONGEST_MS, OWNS_PROCESS } from '../shared/native-hang-limit.js';
-import { inspectMainThread } from './interrupt-main-thread.js';
-import { getSharedMs, LAST_TICK, type ThreadData } from './thread.js';
+import { systemClock } from '../../shared/clock.ts';
+import { IS_DEBUGGED, LONGEST_MS, OWNS_PROCESS } from '../shared/native-hang-limit.ts';
+import { inspectMainThread } from './interrupt-main-thread.ts';
+import { getSharedMs, LAST_TICK, type ThreadData } from './thread.ts';
 
 /** How often a blocked main loop is checked. */
 const CHECK_INTERVAL_MS = 100;

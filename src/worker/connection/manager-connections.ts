@@ -14,12 +14,12 @@
  * leases (lease-renewer.ts), and reports on prefetched attempts (prefetch-guard.ts).
  */
 
-import { type AddressPolicy, createAddressPolicy } from '../../client/managers/learned-address.js';
-import { isOlderRelease } from '../../model/util/compare-releases.js';
-import { OLDEST_PEER_VERSION } from '../../model/versions.js';
-import type { ClusterRef } from '../../protocol/cluster-timeline.js';
-import { problem } from '../../protocol/errors.js';
-import type { BodyOf, ResponseOf } from '../../protocol/http.js';
+import { type AddressPolicy, createAddressPolicy } from '../../client/managers/learned-address.ts';
+import { isOlderRelease } from '../../model/util/compare-releases.ts';
+import { OLDEST_PEER_VERSION } from '../../model/versions.ts';
+import type { ClusterRef } from '../../protocol/cluster-timeline.ts';
+import { problem } from '../../protocol/errors.ts';
+import type { BodyOf, ResponseOf } from '../../protocol/http.ts';
 import type {
   Dial,
   FromManager,
@@ -28,12 +28,12 @@ import type {
   ManagerRequest,
   SocketEvents,
   WorkerResponse,
-} from '../../protocol/worker-messages.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { encodeFrame } from '../../shared/log-frames.js';
-import { jitter, type Random } from '../../shared/random.js';
-import { SharedLease } from '../shared/lease.js';
-import { PrefetchClaims } from '../shared/prefetch-claims.js';
+} from '../../protocol/worker-messages.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { encodeFrame } from '../../shared/log-frames.ts';
+import { jitter, type Random } from '../../shared/random.ts';
+import { SharedLease } from '../shared/lease.ts';
+import { PrefetchClaims } from '../shared/prefetch-claims.ts';
 import {
   type Connection,
   describeLeaderInfo,
@@ -45,11 +45,11 @@ import {
   OTHER_CLUSTER_STATUS,
   reachesLeader,
   summarize,
-} from './connection.js';
-import { LeaseRenewer } from './lease-renewer.js';
-import type { ConnectionCommand, ConnectionEvent } from './messages.js';
-import { CALL_TIMEOUT_MS, type HeartbeatConfig, type ReportedItem } from './port.js';
-import { PrefetchGuard } from './prefetch-guard.js';
+} from './connection.ts';
+import { LeaseRenewer } from './lease-renewer.ts';
+import type { ConnectionCommand, ConnectionEvent } from './messages.ts';
+import { CALL_TIMEOUT_MS, type HeartbeatConfig, type ReportedItem } from './port.ts';
+import { PrefetchGuard } from './prefetch-guard.ts';
 
 /**
  * This timeout doubles each time it expires, because a manager is slow when thousands of workers

@@ -1,9 +1,9 @@
 /* What a worker's main thread (client.ts) and its connection thread send to each other. */
 
-import type { ClusterRef } from '../../protocol/cluster-timeline.js';
-import type { Problem } from '../../protocol/errors.js';
-import type { ManagerRequest, WorkerResponse } from '../../protocol/worker-messages.js';
-import type { HeartbeatConfig, LeaseTerms, ReportedItem } from './port.js';
+import type { ClusterRef } from '../../protocol/cluster-timeline.ts';
+import type { Problem } from '../../protocol/errors.ts';
+import type { ManagerRequest, WorkerResponse } from '../../protocol/worker-messages.ts';
+import type { HeartbeatConfig, LeaseTerms, ReportedItem } from './port.ts';
 
 /** A message from the worker's main thread to its connections. */
 export type ConnectionCommand =

@@ -1,11 +1,11 @@
-import { replaceFileSync } from '../../../storage/files.js';
-import { createHttpTransport } from '../../client/transport/http-call.js';
-import { type ErrorCode, fromProblem } from '../../protocol/errors.js';
-import { nodeHeader, parseToken, SECRET_LENGTH } from '../../protocol/token.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import { tryParseObject, tryReadFile } from '../../shared/try-read.js';
-import type { WorkerCredentials } from './keys.js';
-import { describeRefusal, isRefusal, type Warn } from './token-rotation.js';
+import { replaceFileSync } from '../../../storage/files.ts';
+import { createHttpTransport } from '../../client/transport/http-call.ts';
+import { type ErrorCode, fromProblem } from '../../protocol/errors.ts';
+import { nodeHeader, parseToken, SECRET_LENGTH } from '../../protocol/token.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import { tryParseObject, tryReadFile } from '../../shared/try-read.ts';
+import type { WorkerCredentials } from './keys.ts';
+import { describeRefusal, isRefusal, type Warn } from './token-rotation.ts';
 
 const REQUEST_TIMEOUT_MS = 5000;
 

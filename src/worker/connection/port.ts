@@ -1,12 +1,12 @@
-import type { ClusterRef } from '../../protocol/cluster-timeline.js';
-import type { Problem } from '../../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../protocol/http.js';
-import type { RouteName } from '../../protocol/routes.js';
-import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
-import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
-import type { ReportsBody } from '../../protocol/schemas/workers.js';
-import type { CallFailure, Transport } from '../../protocol/transport.js';
-import type { SharedLease } from '../shared/lease.js';
+import type { ClusterRef } from '../../protocol/cluster-timeline.ts';
+import type { Problem } from '../../protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../../protocol/http.ts';
+import type { RouteName } from '../../protocol/routes.ts';
+import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.ts';
+import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.ts';
+import type { ReportsBody } from '../../protocol/schemas/workers.ts';
+import type { CallFailure, Transport } from '../../protocol/transport.ts';
+import type { SharedLease } from '../shared/lease.ts';
 
 /**
  * The port through which a worker reaches the managers. The real one keeps WebSockets open. The

@@ -10,12 +10,12 @@
  * - This report may be lost. The main thread reports the same outcomes when it continues, and the
  *   cluster accepts a repeated report without effect.
  */
-import { HANDED_BACK, MAX_PREFETCH_WAIT_MS } from '../../model/tasks/prefetch.js';
-import type { MonotonicTime } from '../../model/time.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { PrefetchClaims } from '../shared/prefetch-claims.js';
-import type { ReportedItem } from './port.js';
+import { HANDED_BACK, MAX_PREFETCH_WAIT_MS } from '../../model/tasks/prefetch.ts';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { PrefetchClaims } from '../shared/prefetch-claims.ts';
+import type { ReportedItem } from './port.ts';
 
 /**
  * How long the guard waits before it steps in. Unless the main thread is blocked, it will have

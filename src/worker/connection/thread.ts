@@ -11,15 +11,15 @@ import {
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads';
-import { type Clock, systemClock, type Timer } from '../../shared/clock.js';
-import { getProcessWide } from '../../shared/process-wide.js';
-import { startThread } from '../shared/assets.js';
-import { blockLimit, IS_DEBUGGED } from '../shared/native-hang-limit.js';
-import { ConnectionClient } from './client.js';
-import { isInspectorOpen } from './interrupt-main-thread.js';
-import type { WorkerCredentials } from './keys.js';
-import type { ConnectionCommand, ConnectionEvent } from './messages.js';
-import type { ConnectionPort } from './port.js';
+import { type Clock, systemClock, type Timer } from '../../shared/clock.ts';
+import { getProcessWide } from '../../shared/process-wide.ts';
+import { startThread } from '../shared/assets.ts';
+import { blockLimit, IS_DEBUGGED } from '../shared/native-hang-limit.ts';
+import { ConnectionClient } from './client.ts';
+import { isInspectorOpen } from './interrupt-main-thread.ts';
+import type { WorkerCredentials } from './keys.ts';
+import type { ConnectionCommand, ConnectionEvent } from './messages.ts';
+import type { ConnectionPort } from './port.ts';
 
 /** How often the main loop shows that it is not blocked. */
 const TICK_INTERVAL_MS = 500;

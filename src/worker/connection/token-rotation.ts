@@ -7,8 +7,8 @@
  * the old credential.
  */
 
-import { isRequestAtFault } from '../../client/transport/response.js';
-import { QuorateError } from '../../protocol/errors.js';
+import { isRequestAtFault } from '../../client/transport/response.ts';
+import { QuorateError } from '../../protocol/errors.ts';
 
 /** Gets a text for the worker's log. */
 export type Warn = (text: string) => void;

@@ -5,24 +5,24 @@
  */
 
 import { WebSocket } from 'ws';
-import { checkPlainHttp } from '../../client/access/plain-http.js';
-import type { TlsOptions } from '../../client/access/trust.js';
-import { explainNetworkError, toPermanentProblem } from '../../client/transport/response.js';
-import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.js';
-import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
-import { bearer, hasSystemCa } from '../../protocol/token.js';
+import { checkPlainHttp } from '../../client/access/plain-http.ts';
+import type { TlsOptions } from '../../client/access/trust.ts';
+import { explainNetworkError, toPermanentProblem } from '../../client/transport/response.ts';
+import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.ts';
+import { isPermanent, type Problem, problem } from '../../protocol/errors.ts';
+import { bearer, hasSystemCa } from '../../protocol/token.ts';
 import {
   type Dial,
   type Socket,
   type SocketEvents,
   WORKER_CONNECT_PATH,
-} from '../../protocol/worker-messages.js';
-import { systemClock } from '../../shared/clock.js';
-import { hostNames } from '../../shared/host-names.js';
-import { tryParseObject } from '../../shared/try-read.js';
-import type { OpenDialer } from './host.js';
-import { WorkerKeys } from './keys.js';
-import { NodeToken } from './node-token.js';
+} from '../../protocol/worker-messages.ts';
+import { systemClock } from '../../shared/clock.ts';
+import { hostNames } from '../../shared/host-names.ts';
+import { tryParseObject } from '../../shared/try-read.ts';
+import type { OpenDialer } from './host.ts';
+import { WorkerKeys } from './keys.ts';
+import { NodeToken } from './node-token.ts';
 
 /** Assignment updates are split at a few megabytes, but a single task can be larger. */
 const MAX_MESSAGE_BYTES = 64 << 20;

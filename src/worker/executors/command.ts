@@ -1,5 +1,5 @@
-import type { ExecSpec, TerminalSize } from '../../protocol/schemas/exec.js';
-import type { OutputStream } from './exec/launcher.js';
+import type { ExecSpec, TerminalSize } from '../../protocol/schemas/exec.ts';
+import type { OutputStream } from './exec/launcher.ts';
 
 /** Receives the output of a command. */
 export interface CommandOutput {

@@ -5,17 +5,17 @@
  */
 
 import { types } from 'node:util';
-import { deserializeError } from '../../client/errors.js';
-import type { AttemptResult, SerializedError, StackFrame } from '../../model/task.js';
+import { deserializeError } from '../../client/errors.ts';
+import type { AttemptResult, SerializedError, StackFrame } from '../../model/task.ts';
 import {
   type ErrorReport,
   formatErrorChain,
   formatTitle,
   omitStacks,
-} from '../../model/tasks/error-text.js';
-import { parseStack } from '../../shared/v8-stack.js';
-import { safeString } from './executor.js';
-import { getLostClass } from './handler/steps/lost-error-fields.js';
+} from '../../model/tasks/error-text.ts';
+import { parseStack } from '../../shared/v8-stack.ts';
+import { safeString } from './executor.ts';
+import { getLostClass } from './handler/steps/lost-error-fields.ts';
 
 /** How many errors are reported: the thrown one and its causes. */
 export const MAX_CHAIN_LENGTH = 5;

@@ -2,17 +2,17 @@
  * The errors with which a handler and its worker signal to each other, and their effect on an
  * attempt.
  */
-import { checkOptions } from '../../client/check-options.js';
-import { parseDurationOption } from '../../client/duration.js';
+import { checkOptions } from '../../client/check-options.ts';
+import { parseDurationOption } from '../../client/duration.ts';
 import {
   MAX_POSTPONE_MS,
   type Postponement,
   RETRY_AFTER_ERROR,
-} from '../../model/tasks/attempts.js';
-import { toMilliseconds } from '../../model/text/durations.js';
-import { shareAcrossCopies } from '../../model/util/instanceof.js';
-import { describeThrown, isError, readProperty } from './describe-thrown.js';
-import { createOutcome, type ExecutionOutcome, type StopReason, safeString } from './executor.js';
+} from '../../model/tasks/attempts.ts';
+import { toMilliseconds } from '../../model/text/durations.ts';
+import { shareAcrossCopies } from '../../model/util/instanceof.ts';
+import { describeThrown, isError, readProperty } from './describe-thrown.ts';
+import { createOutcome, type ExecutionOutcome, type StopReason, safeString } from './executor.ts';
 
 /**
  * Throw this from a handler when a retry would fail too. The task then fails at once, even if it

@@ -5,23 +5,23 @@
  * `ExecutorHooks`, and finally reports its `ExecutionOutcome` to the cluster.
  */
 import type { Static } from 'typebox';
-import { nonDefaultFields } from '../../cluster/codec/fields.js';
-import type { ReportVerdict } from '../../model/command.js';
-import type { HealthCheck } from '../../model/service.js';
-import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/steps/history.js';
-import { NO_RESULT, type AttemptResult as ResultWith } from '../../model/task.js';
-import type { RetryHints } from '../../model/tasks/attempts.js';
-import type { SerializedValue } from '../../model/tasks/payload.js';
+import { nonDefaultFields } from '../../cluster/codec/fields.ts';
+import type { ReportVerdict } from '../../model/command.ts';
+import type { HealthCheck } from '../../model/service.ts';
+import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/steps/history.ts';
+import { NO_RESULT, type AttemptResult as ResultWith } from '../../model/task.ts';
+import type { RetryHints } from '../../model/tasks/attempts.ts';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
 import type {
   Assignment,
   ChildRequest,
   ReportedResultSchema,
-} from '../../protocol/schemas/workers.js';
-import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { ResourceSample } from '../resources/cgroups.js';
-import type { CommandStarter } from './command.js';
-import type { AttemptOutput } from './output.js';
+} from '../../protocol/schemas/workers.ts';
+import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
+import type { AttemptResources } from '../resources/attempt-resources.ts';
+import type { ResourceSample } from '../resources/cgroups.ts';
+import type { CommandStarter } from './command.ts';
+import type { AttemptOutput } from './output.ts';
 
 /** This variable is 1 in the temporary instance in which a restore loads a dump. */
 export const TEMPORARY_VARIABLE = 'QUORATE_TEMPORARY_INSTANCE';

@@ -6,16 +6,16 @@
  *   stands for no stdout, then five bytes of stderr, and then three bytes of stdout.
  * - *Marks* say at which time the line at a position arrived.
  */
-import { sliceSegments } from '../../client/tasks/output.js';
+import { sliceSegments } from '../../client/tasks/output.ts';
 import {
   findSince,
   MAX_TIME_MARKS,
   sliceMarks,
   type TimeMark,
   thinMarks,
-} from '../../model/tasks/output-times.js';
-import type { WallTime } from '../../model/time.js';
-import type { OutputStream } from './exec/launcher.js';
+} from '../../model/tasks/output-times.ts';
+import type { WallTime } from '../../model/time.ts';
+import type { OutputStream } from './exec/launcher.ts';
 
 /** The number of stdout and stderr segments kept. Older output is dropped. */
 export const MAX_SEGMENTS = 4096;

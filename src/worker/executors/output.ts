@@ -4,16 +4,16 @@
  * *store* on disk once it outgrows the ring, has a reader, or is more than a moment old. So a quick
  * attempt never touches the disk, unless its task asks for its log to be retained.
  */
-import { type EncodedOutput, encodeOutput, toRawOutput } from '../../client/tasks/output.js';
-import type { AttemptResult } from '../../model/task.js';
-import { type OutputPiece, splitOutput } from '../../model/tasks/output-times.js';
-import type { WallTime } from '../../model/time.js';
-import { PAGE_BYTES } from '../../protocol/log-frames.js';
-import type { LogResponse } from '../../protocol/schemas/logs.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, pause, type Timer } from '../../shared/clock.js';
-import type { OutputStream } from './exec/launcher.js';
-import { type OutputChunk, OutputRing, trimPartialCharacter } from './output-ring.js';
+import { type EncodedOutput, encodeOutput, toRawOutput } from '../../client/tasks/output.ts';
+import type { AttemptResult } from '../../model/task.ts';
+import { type OutputPiece, splitOutput } from '../../model/tasks/output-times.ts';
+import type { WallTime } from '../../model/time.ts';
+import { PAGE_BYTES } from '../../protocol/log-frames.ts';
+import type { LogResponse } from '../../protocol/schemas/logs.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { type Clock, pause, type Timer } from '../../shared/clock.ts';
+import type { OutputStream } from './exec/launcher.ts';
+import { type OutputChunk, OutputRing, trimPartialCharacter } from './output-ring.ts';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
 export const OUTPUT_BYTES = 64 << 10;

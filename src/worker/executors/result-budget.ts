@@ -3,15 +3,15 @@
  * its worker's heap, and then that of every worker on which it continues. So the results that one run
  * of a handler collects have a limit. Results that the handler streams do not count.
  */
-import { hasTaskRule } from '../../model/steps/task-rules.js';
-import { RESULTS_TOO_LARGE } from '../../model/steps/undo.js';
-import { stringifyJson } from '../../model/util/json-numbers.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import { limitedBytes } from '../../shared/payload.js';
-import { readProperty } from './describe-thrown.js';
-import { codedError } from './errors.js';
-import type { ResultReader } from './executor.js';
+import { hasTaskRule } from '../../model/steps/task-rules.ts';
+import { RESULTS_TOO_LARGE } from '../../model/steps/undo.ts';
+import { stringifyJson } from '../../model/util/json-numbers.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
+import { limitedBytes } from '../../shared/payload.ts';
+import { readProperty } from './describe-thrown.ts';
+import { codedError } from './errors.ts';
+import type { ResultReader } from './executor.ts';
 
 const MAX_COLLECTED_MIB = 32;
 

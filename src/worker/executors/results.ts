@@ -4,16 +4,16 @@
  */
 import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
-import { parsePayload, RawJson, stringifyJson } from '../../model/util/json-numbers.js';
-import { toVariableText } from '../../model/workflow-parameters.js';
-import type { DependencyResult } from '../../protocol/handlers.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import { type Decoder, decodeToJson, decodeToValues } from '../../shared/payload.js';
-import { readProperty } from './describe-thrown.js';
-import { codedError } from './errors.js';
-import type { ExecutorHooks, ResultReader } from './executor.js';
-import { VALUE_FILE } from './value-file.js';
+import { parsePayload, RawJson, stringifyJson } from '../../model/util/json-numbers.ts';
+import { toVariableText } from '../../model/workflow-parameters.ts';
+import type { DependencyResult } from '../../protocol/handlers.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
+import { type Decoder, decodeToJson, decodeToValues } from '../../shared/payload.ts';
+import { readProperty } from './describe-thrown.ts';
+import { codedError } from './errors.ts';
+import type { ExecutorHooks, ResultReader } from './executor.ts';
+import { VALUE_FILE } from './value-file.ts';
 
 /** The name of the file in which a program or container gets the results of its dependencies. */
 export const RESULTS_FILE = 'quorate-results.ndjson';

@@ -1,12 +1,12 @@
-import { encodeForUrl, isSecretId } from '../../model/secret.js';
-import type { SerializedError } from '../../model/task.js';
-import type { ErrorReport } from '../../model/tasks/error-text.js';
-import type { SerializedValue } from '../../model/tasks/payload.js';
-import { stringifyJson } from '../../model/util/json-numbers.js';
-import { expand } from '../../shared/payload.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import { codedFailure, type ExecutionOutcome } from './executor.js';
-import { UnwrappedText, unwrap, WRAP_CONTEXT_CHARS } from './wrapped-lines.js';
+import { encodeForUrl, isSecretId } from '../../model/secret.ts';
+import type { SerializedError } from '../../model/task.ts';
+import type { ErrorReport } from '../../model/tasks/error-text.ts';
+import type { SerializedValue } from '../../model/tasks/payload.ts';
+import { stringifyJson } from '../../model/util/json-numbers.ts';
+import { expand } from '../../shared/payload.ts';
+import type { AttemptResources } from '../resources/attempt-resources.ts';
+import { codedFailure, type ExecutionOutcome } from './executor.ts';
+import { UnwrappedText, unwrap, WRAP_CONTEXT_CHARS } from './wrapped-lines.ts';
 
 /** Replaces a secret. */
 const MASK = '***';

@@ -1,4 +1,4 @@
-import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
 
 /** The task's W3C trace context, in the environment variables that OpenTelemetry specifies. */
 export function toTraceVariables({ headers = {} }: Assignment): Record<string, string> {

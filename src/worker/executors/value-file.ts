@@ -1,17 +1,17 @@
 /** The file in which a program or container leaves the `value` of its result. It is not trusted. */
 import { closeSync, constants, fstatSync, lstatSync, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Json, MAX_JSON_DEPTH } from '../../model/task.js';
-import { compressedBytes } from '../../model/tasks/payload-size.js';
-import { compactJson } from '../../model/util/json-text.js';
-import { encodeText } from '../../shared/payload.js';
+import { type Json, MAX_JSON_DEPTH } from '../../model/task.ts';
+import { compressedBytes } from '../../model/tasks/payload-size.ts';
+import { compactJson } from '../../model/util/json-text.ts';
+import { encodeText } from '../../shared/payload.ts';
 import {
   type AttemptResult,
   codedFailure,
   createOutcome,
   type ExecutionOutcome,
   MAX_VALUE_BYTES,
-} from './executor.js';
+} from './executor.ts';
 
 export const VALUE_FILE = 'quorate-value.json';
 

@@ -3,10 +3,10 @@
  * began its steps or checkpoints under 0.13.0 keeps the conversions of that release to its end,
  * because its replay must see what its first run saw.
  */
-import { hasTaskRule } from '../../model/steps/task-rules.js';
-import { toPrintedNumber } from '../../model/util/json-numbers.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Decoder, decodeText, decodeValue, isBytes } from '../../shared/payload.js';
+import { hasTaskRule } from '../../model/steps/task-rules.ts';
+import { toPrintedNumber } from '../../model/util/json-numbers.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { type Decoder, decodeText, decodeValue, isBytes } from '../../shared/payload.ts';
 
 export const hasExactValues = (assignment: Assignment): boolean =>
   hasTaskRule(assignment, 'exactValues');

@@ -4,8 +4,8 @@
  */
 import * as fs from 'node:fs';
 import { dirname, join } from 'node:path';
-import { requireRootOwner } from '../../../system/root-directory.js';
-import { withParents } from '../resources/directories.js';
+import { requireRootOwner } from '../../../system/root-directory.ts';
+import { withParents } from '../resources/directories.ts';
 
 /**
  * Throws if another user could replace this data directory with a link. That user could otherwise

@@ -7,12 +7,12 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, openSync, rmSync, unlink, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock } from '../../shared/clock.js';
-import { randomString, systemRandom } from '../../shared/random.js';
-import { readScript } from '../shared/assets.js';
-import { DEADLINE_FILE_BYTES, type SharedLease } from '../shared/lease.js';
-import { codedFailure, type ExecutionOutcome } from './executor.js';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { randomString, systemRandom } from '../../shared/random.ts';
+import { readScript } from '../shared/assets.ts';
+import { DEADLINE_FILE_BYTES, type SharedLease } from '../shared/lease.ts';
+import { codedFailure, type ExecutionOutcome } from './executor.ts';
 
 /** What a watchdog kills: a supervisor by its process key, or a container. */
 export type WatchdogTarget =

@@ -1,8 +1,8 @@
-import { isSecretId } from '../../model/secret.js';
-import type { FilePermissions, RunConfig } from '../../model/service.js';
-import { toVolumeVariable, type VolumeUse } from '../../model/volume.js';
-import type { SharedLease } from '../shared/lease.js';
-import { toGpuVariables } from './gpus.js';
+import { isSecretId } from '../../model/secret.ts';
+import type { FilePermissions, RunConfig } from '../../model/service.ts';
+import { toVolumeVariable, type VolumeUse } from '../../model/volume.ts';
+import type { SharedLease } from '../shared/lease.ts';
+import { toGpuVariables } from './gpus.ts';
 
 /** A port of an instance. It listens on `port`, and others reach it at `hostPort`. */
 export interface PortBinding {

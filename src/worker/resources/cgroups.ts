@@ -6,7 +6,7 @@
 
 import { availableParallelism, totalmem } from 'node:os';
 import { dirname, join, relative } from 'node:path';
-import { tryReadFile } from '../../shared/try-read.js';
+import { tryReadFile } from '../../shared/try-read.ts';
 
 export type CgroupController = 'memory' | 'cpu' | 'pids';
 

@@ -1,9 +1,9 @@
 import { createServer, type Server } from 'node:net';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { deviceVariable } from './attempt-resources.js';
-import type { DeviceIds, Devices } from './devices.js';
-import { findOrphanedVariables } from './processes.js';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { deviceVariable } from './attempt-resources.ts';
+import type { DeviceIds, Devices } from './devices.ts';
+import { findOrphanedVariables } from './processes.ts';
 
 const RETRY_MS = 500;
 

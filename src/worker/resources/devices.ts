@@ -1,5 +1,5 @@
-import type { DeviceCounts } from '../../model/task.js';
-import type { AttemptResources } from './attempt-resources.js';
+import type { DeviceCounts } from '../../model/task.ts';
+import type { AttemptResources } from './attempt-resources.ts';
 
 export type DeviceIds = AttemptResources['devices'];
 

@@ -1,6 +1,6 @@
 import { dirname } from 'node:path';
-import type { Mount } from '../../model/task.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Mount } from '../../model/task.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
 
 /** A directory or file of this machine to which an instance writes. */
 export interface WriteAccess {

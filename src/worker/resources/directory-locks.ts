@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
-import type { Mount } from '../../model/task.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { describeConflict, getWritableMounts, type Writer, withParents } from './directories.js';
+import type { Mount } from '../../model/task.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { describeConflict, getWritableMounts, type Writer, withParents } from './directories.ts';
 
 /** Describes an assignment's writable mounts by their declared paths, without following links. */
 export const toWriter = (assignment: Assignment): Writer => ({

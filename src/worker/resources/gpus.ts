@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 
 /**
  * A driver without persistence mode may need seconds to respond. If the driver hangs, nvidia-smi

@@ -2,11 +2,11 @@ import { existsSync, statfsSync } from 'node:fs';
 import { cpus, freemem, totalmem } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { getHeapStatistics } from 'node:v8';
-import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/nodes/usage.js';
-import type { Clock } from '../../shared/clock.js';
-import { tryReadFile } from '../../shared/try-read.js';
-import { type CgroupPath, findLowestLimit, type findOwnCgroup } from './cgroups.js';
-import { withParents } from './directories.js';
+import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/nodes/usage.ts';
+import type { Clock } from '../../shared/clock.ts';
+import { tryReadFile } from '../../shared/try-read.ts';
+import { type CgroupPath, findLowestLimit, type findOwnCgroup } from './cgroups.ts';
+import { withParents } from './directories.ts';
 
 /** The kernel counts in ticks, so a shorter time gives no meaningful share. */
 const MIN_SAMPLE_MS = 500;

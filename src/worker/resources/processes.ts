@@ -3,8 +3,8 @@
  * the worker runs a task's program, and which can outlive the worker.
  */
 
-import { readFileLimits } from '../../../system/file-limits.js';
-import { tryReadDirectory, tryReadFile } from '../../shared/try-read.js';
+import { readFileLimits } from '../../../system/file-limits.ts';
+import { tryReadDirectory, tryReadFile } from '../../shared/try-read.ts';
 
 /**
  * Identifies this process in the names of its supervisors and cgroups. The key consists of the pid

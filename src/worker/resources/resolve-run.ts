@@ -12,15 +12,15 @@
  */
 
 import { unescape as percentDecode } from 'node:querystring';
-import { encodeForUrl, SECRET_REFERENCE, toSecretId } from '../../model/secret.js';
-import { toVolumeReference, toVolumeVariable } from '../../model/volume.js';
-import { type FillableRun, fillReferences, mapRunTexts } from '../../model/workflow-parameters.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
+import { encodeForUrl, SECRET_REFERENCE, toSecretId } from '../../model/secret.ts';
+import { toVolumeReference, toVolumeVariable } from '../../model/volume.ts';
+import { type FillableRun, fillReferences, mapRunTexts } from '../../model/workflow-parameters.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
 import {
   type AttemptResources,
   listSecretVariables,
   type ResolvedFile,
-} from './attempt-resources.js';
+} from './attempt-resources.ts';
 
 export const POSITIONS_VARIABLE = 'QUORATE_SECRET_POSITIONS';
 /** A short text with many references to a long value must not fill the worker's memory. */

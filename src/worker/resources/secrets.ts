@@ -1,13 +1,13 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isWindows } from '../../../system/platform.js';
-import { SECRET_NAME_PATTERN } from '../../model/ids.js';
-import { MAX_SECRET_BYTES } from '../../model/secret.js';
-import { shell } from '../../model/text/shell.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { NotTextError, readTextFile } from '../../shared/text-file.js';
-import type { AttemptResources } from './attempt-resources.js';
+import { isWindows } from '../../../system/platform.ts';
+import { SECRET_NAME_PATTERN } from '../../model/ids.ts';
+import { MAX_SECRET_BYTES } from '../../model/secret.ts';
+import { shell } from '../../model/text/shell.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { NotTextError, readTextFile } from '../../shared/text-file.ts';
+import type { AttemptResources } from './attempt-resources.ts';
 
 /** How often the directory is read. */
 const SCAN_MS = 2000;

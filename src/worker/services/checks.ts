@@ -1,7 +1,7 @@
 import { get } from 'node:http';
 import { connect } from 'node:net';
-import type { Clock } from '../../shared/clock.js';
-import type { Endpoint } from '../../shared/endpoint.js';
+import type { Clock } from '../../shared/clock.ts';
+import type { Endpoint } from '../../shared/endpoint.ts';
 
 /*
  * Each check resolves with the reason of its failure, or with null. It ends when `signal` aborts.

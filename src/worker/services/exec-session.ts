@@ -1,9 +1,9 @@
-import { QuorateError } from '../../protocol/errors.js';
-import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../../protocol/exec.js';
-import type { ExecProgress, ExecSpec, ExecStep } from '../../protocol/schemas/exec.js';
-import type { Clock } from '../../shared/clock.js';
-import type { CommandOutput, CommandStarter, RunningCommand } from '../executors/command.js';
-import type { OutputStream } from '../executors/exec/launcher.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../../protocol/exec.ts';
+import type { ExecProgress, ExecSpec, ExecStep } from '../../protocol/schemas/exec.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { CommandOutput, CommandStarter, RunningCommand } from '../executors/command.ts';
+import type { OutputStream } from '../executors/exec/launcher.ts';
 
 /** One run of an instance, in which commands can be started. */
 export interface ExecTarget {

@@ -1,8 +1,8 @@
-import { QuorateError } from '../../protocol/errors.js';
-import { EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../protocol/exec.js';
-import type { ExecProgress, ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import { ExecSession, type ExecTarget } from './exec-session.js';
+import { QuorateError } from '../../protocol/errors.ts';
+import { EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../protocol/exec.ts';
+import type { ExecProgress, ExecRequest, ExecResponse } from '../../protocol/schemas/exec.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import { ExecSession, type ExecTarget } from './exec-session.ts';
 
 export interface ExecSessionsOptions {
   readonly isAllowed: boolean;

@@ -1,13 +1,13 @@
-import { SERVICE_ROWS } from '../../model/options/service.js';
-import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
-import { type Clock, pause, type Timer } from '../../shared/clock.js';
-import type { Endpoint } from '../../shared/endpoint.js';
+import { SERVICE_ROWS } from '../../model/options/service.ts';
+import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.ts';
+import { type Clock, pause, type Timer } from '../../shared/clock.ts';
+import type { Endpoint } from '../../shared/endpoint.ts';
 import {
   CheckNotRunError,
   type CommandRunner,
   type StartedContainer,
-} from '../executors/executor.js';
-import { checkHttp, checkTcp } from './checks.js';
+} from '../executors/executor.ts';
+import { checkHttp, checkTcp } from './checks.ts';
 
 /** One run of an instance, as its checks see it. */
 export interface CheckTarget {

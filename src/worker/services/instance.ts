@@ -13,19 +13,19 @@
  */
 
 import { setMaxListeners } from 'node:events';
-import { toLocalName } from '../../model/application.js';
+import { toLocalName } from '../../model/application.ts';
 import {
   type InstanceOptions,
   type InstanceStatus,
   type Port,
   PROVEN_START_MS,
-} from '../../model/service.js';
-import { isWildcardAddress } from '../../model/services/addresses.js';
-import { getMaxStopWait, type StopOrderEntry } from '../../model/services/stop-order.js';
-import type { VolumeRef } from '../../model/volume.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, pause, type Timer, waitAtMost } from '../../shared/clock.js';
-import type { Endpoint } from '../../shared/endpoint.js';
+} from '../../model/service.ts';
+import { isWildcardAddress } from '../../model/services/addresses.ts';
+import { getMaxStopWait, type StopOrderEntry } from '../../model/services/stop-order.ts';
+import type { VolumeRef } from '../../model/volume.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { type Clock, pause, type Timer, waitAtMost } from '../../shared/clock.ts';
+import type { Endpoint } from '../../shared/endpoint.ts';
 import {
   type CommandRunner,
   type ExecutionOutcome,
@@ -36,19 +36,19 @@ import {
   type StartedContainer,
   type StopReason,
   stoppedBeforeStart,
-} from '../executors/executor.js';
-import { AttemptOutput } from '../executors/output.js';
+} from '../executors/executor.ts';
+import { AttemptOutput } from '../executors/output.ts';
 import type {
   AttemptResources,
   InstanceResources,
   PortBinding,
-} from '../resources/attempt-resources.js';
-import type { Writer } from '../resources/directories.js';
-import { type DirectoryLocks, toWriter } from '../resources/directory-locks.js';
-import { resolveRun } from '../resources/resolve-run.js';
-import type { ExecTarget } from './exec-session.js';
-import { type CheckTarget, watchHealth } from './health.js';
-import { type PortPool, waitUntilFree } from './ports.js';
+} from '../resources/attempt-resources.ts';
+import type { Writer } from '../resources/directories.ts';
+import { type DirectoryLocks, toWriter } from '../resources/directory-locks.ts';
+import { resolveRun } from '../resources/resolve-run.ts';
+import type { ExecTarget } from './exec-session.ts';
+import { type CheckTarget, watchHealth } from './health.ts';
+import { type PortPool, waitUntilFree } from './ports.ts';
 
 /** What all instances of a worker share. */
 export interface InstanceHost {

@@ -2,10 +2,10 @@ import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
 import { createServer, isIPv6 } from 'node:net';
-import { type Port, toPortKind } from '../../model/service.js';
-import { isWildcardAddress } from '../../model/services/addresses.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import type { Random } from '../../shared/random.js';
+import { type Port, toPortKind } from '../../model/service.ts';
+import { isWildcardAddress } from '../../model/services/addresses.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import type { Random } from '../../shared/random.ts';
 
 /** Nomad's range. It lies below the ports that Linux gives to outgoing connections. */
 const DEFAULT_RANGE = [20_000, 32_000] as const;

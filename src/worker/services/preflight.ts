@@ -3,9 +3,9 @@
  * stops the old version. It tries the ports, the mounts and the image, but runs no instance.
  */
 
-import type { PreflightOptions } from '../../model/service.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { pause } from '../../shared/clock.js';
+import type { PreflightOptions } from '../../model/service.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { pause } from '../../shared/clock.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
@@ -14,10 +14,10 @@ import {
   failure,
   type RunningAttempt,
   stoppedBeforeStart,
-} from '../executors/executor.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { InstanceHost } from './instance.js';
-import { waitUntilFree } from './ports.js';
+} from '../executors/executor.ts';
+import type { AttemptResources } from '../resources/attempt-resources.ts';
+import type { InstanceHost } from './instance.ts';
+import { waitUntilFree } from './ports.ts';
 
 const WRITER_POLL_MS = 250;
 

@@ -1,4 +1,4 @@
-import { type Clock, waitAtMost } from '../../shared/clock.js';
+import { type Clock, waitAtMost } from '../../shared/clock.ts';
 
 const POLL_MS = 500;
 

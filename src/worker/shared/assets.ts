@@ -5,7 +5,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
-import { packageRoot } from '../../shared/package.js';
+import { packageRoot } from '../../shared/package.ts';
 
 export const THREADS = [
   'connection/connection-thread.js',

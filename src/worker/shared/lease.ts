@@ -1,6 +1,6 @@
 import { readFileSync, writeSync } from 'node:fs';
-import type { MonotonicTime } from '../../model/time.js';
-import type { Clock } from '../../shared/clock.js';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { Clock } from '../../shared/clock.ts';
 
 /**
  * /proc/uptime is rounded down to this many milliseconds. The watchdog's deadline allows for that,

@@ -3,7 +3,7 @@
  * that is. So the main thread writes down in advance how long a call may take, in memory that the
  * connection thread can read (connection/host.ts).
  */
-import { getProcessWide } from '../../shared/process-wide.js';
+import { getProcessWide } from '../../shared/process-wide.ts';
 
 /**
  * Indexes into the shared array `blockLimit`:

@@ -1,7 +1,7 @@
-import { OutcomeCounts } from '../../metrics/counts.js';
-import type { Histogram } from '../../metrics/histogram.js';
-import type { ExecutionOutcome } from '../executors/executor.js';
-import type { Attempt } from './attempt.js';
+import { OutcomeCounts } from '../../metrics/counts.ts';
+import type { Histogram } from '../../metrics/histogram.ts';
+import type { ExecutionOutcome } from '../executors/executor.ts';
+import type { Attempt } from './attempt.ts';
 
 /** Counters since the worker's start. */
 export type AttemptStats = AttemptCounts['stats'];

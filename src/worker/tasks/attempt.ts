@@ -10,19 +10,19 @@
  *              that ignores its signal. The outcome is held back until that code has ended
  */
 
-import { DEFAULT_QUEUE } from '../../model/queue.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Timer } from '../../shared/clock.js';
+import { DEFAULT_QUEUE } from '../../model/queue.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Timer } from '../../shared/clock.ts';
 import type {
   AdoptedAttempt,
   Reservation,
   RunningAttempt,
   StopReason,
-} from '../executors/executor.js';
-import type { SecretMask } from '../executors/secret-mask.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
-import type { Lease } from './leases.js';
-import type { RemoteHistory } from './step-history.js';
+} from '../executors/executor.ts';
+import type { SecretMask } from '../executors/secret-mask.ts';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.ts';
+import type { Lease } from './leases.ts';
+import type { RemoteHistory } from './step-history.ts';
 
 export class Attempt {
   readonly assignment: Assignment;

@@ -16,12 +16,12 @@
  *   means that the cluster has given the attempt up.
  */
 
-import { TransientMap } from '../../cluster/state/util/transient-map.js';
-import { type ErrorReport, formatErrorChain } from '../../model/tasks/error-text.js';
-import { HANDED_BACK } from '../../model/tasks/prefetch.js';
-import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
-import { type Clock, waitAtMost } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import { TransientMap } from '../../cluster/state/util/transient-map.ts';
+import { type ErrorReport, formatErrorChain } from '../../model/tasks/error-text.ts';
+import { HANDED_BACK } from '../../model/tasks/prefetch.ts';
+import type { Assignment, StopRequest } from '../../protocol/schemas/workers.ts';
+import { type Clock, waitAtMost } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 import {
   type AdoptedAttempt,
   asUnstarted,
@@ -32,28 +32,28 @@ import {
   stoppedOutcome,
   stoppedState,
   toReportedResult,
-} from '../executors/executor.js';
-import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
-import type { Devices } from '../resources/devices.js';
-import { InstanceAttempt } from '../services/instance.js';
-import type { ReplacementWait } from '../services/replacements.js';
-import { Attempt } from './attempt.js';
-import { AttemptCounts } from './attempt-counts.js';
-import { DeviceQueue } from './device-queue.js';
-import type { WorkerEmitter } from './events.js';
+} from '../executors/executor.ts';
+import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.ts';
+import type { Devices } from '../resources/devices.ts';
+import { InstanceAttempt } from '../services/instance.ts';
+import type { ReplacementWait } from '../services/replacements.ts';
+import { Attempt } from './attempt.ts';
+import { AttemptCounts } from './attempt-counts.ts';
+import { DeviceQueue } from './device-queue.ts';
+import type { WorkerEmitter } from './events.ts';
 import {
   executorFailure,
   type LaunchOptions,
   launch,
   openHistory,
   StartingAttempt,
-} from './launch.js';
-import { Lease } from './leases.js';
-import { blameLease, LEASE_EXPIRED, maskSecrets, toOutcomeItem } from './outcomes.js';
-import { PrefetchedAttempts } from './prefetched.js';
-import { RateGuard } from './rate-guard.js';
-import type { Outbox, OutcomeItem } from './reports.js';
-import { ResultCache } from './result-cache.js';
+} from './launch.ts';
+import { Lease } from './leases.ts';
+import { blameLease, LEASE_EXPIRED, maskSecrets, toOutcomeItem } from './outcomes.ts';
+import { PrefetchedAttempts } from './prefetched.ts';
+import { RateGuard } from './rate-guard.ts';
+import type { Outbox, OutcomeItem } from './reports.ts';
+import { ResultCache } from './result-cache.ts';
 
 export interface AttemptsOptions
   extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout' | 'resultCache'> {

@@ -4,10 +4,10 @@
  * its logs only if the revision of the cluster's latest deletion has changed.
  */
 
-import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.js';
-import type { StoredLogRef } from '../../protocol/schemas/logs.js';
-import { type Clock, pause } from '../../shared/clock.js';
-import type { LogStore } from './log-store.js';
+import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.ts';
+import type { StoredLogRef } from '../../protocol/schemas/logs.ts';
+import { type Clock, pause } from '../../shared/clock.ts';
+import type { LogStore } from './log-store.ts';
 
 /** The leader may read a record for each log, so a worker with many logs asks less often. */
 const INTERVAL_MS = { min: 60_000, perLog: 1000, max: 3_600_000 };

@@ -1,7 +1,7 @@
-import { NO_DEVICES } from '../../model/task.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Devices } from '../resources/devices.js';
-import type { Attempt } from './attempt.js';
+import { NO_DEVICES } from '../../model/task.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { Devices } from '../resources/devices.ts';
+import type { Attempt } from './attempt.ts';
 
 interface DeviceQueueOptions {
   readonly devices: Devices;

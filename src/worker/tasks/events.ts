@@ -1,11 +1,11 @@
-import { checkName } from '../../client/check-options.js';
-import type { Json } from '../../model/task.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Logger } from '../../shared/logger.js';
-import { decodeValue, inputOf } from '../../shared/payload.js';
-import { resultToError } from '../executors/describe-thrown.js';
-import type { ExecutionOutcome } from '../executors/executor.js';
-import type { OnDecided } from './reports.js';
+import { checkName } from '../../client/check-options.ts';
+import type { Json } from '../../model/task.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { decodeValue, inputOf } from '../../shared/payload.ts';
+import { resultToError } from '../executors/describe-thrown.ts';
+import type { ExecutionOutcome } from '../executors/executor.ts';
+import type { OnDecided } from './reports.ts';
 
 interface AttemptEvent {
   /** The id of the task. */

@@ -2,10 +2,10 @@
  * Hands an attempt to its executor, with its secrets, its volumes and the hooks for its reports.
  */
 
-import { describeUnset, isSecretId, toSecretName } from '../../model/secret.js';
-import type { InstanceStatus } from '../../model/service.js';
-import type { VolumeTaskHost } from '../backups/context.js';
-import { createVolumeTaskExecutor } from '../backups/task.js';
+import { describeUnset, isSecretId, toSecretName } from '../../model/secret.ts';
+import type { InstanceStatus } from '../../model/service.ts';
+import type { VolumeTaskHost } from '../backups/context.ts';
+import { createVolumeTaskExecutor } from '../backups/task.ts';
 import {
   codedFailure,
   type ExecutionOutcome,
@@ -16,16 +16,16 @@ import {
   type RunningAttempt,
   safeString,
   toReportedResult,
-} from '../executors/executor.js';
-import { SecretMask } from '../executors/secret-mask.js';
-import type { Secrets } from '../resources/secrets.js';
-import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
-import { startPreflight } from '../services/preflight.js';
-import type { Volumes } from '../volumes/volumes.js';
-import type { Attempt } from './attempt.js';
-import type { TaskLogs } from './logs.js';
-import { fetchResults } from './results.js';
-import { type HistoryOptions, RemoteHistory } from './step-history.js';
+} from '../executors/executor.ts';
+import { SecretMask } from '../executors/secret-mask.ts';
+import type { Secrets } from '../resources/secrets.ts';
+import { InstanceAttempt, type InstanceHost } from '../services/instance.ts';
+import { startPreflight } from '../services/preflight.ts';
+import type { Volumes } from '../volumes/volumes.ts';
+import type { Attempt } from './attempt.ts';
+import type { TaskLogs } from './logs.ts';
+import { fetchResults } from './results.ts';
+import { type HistoryOptions, RemoteHistory } from './step-history.ts';
 
 /** The executor for each type of `run`. */
 export interface Executors {

@@ -1,7 +1,7 @@
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { ConnectionPort } from '../connection/port.js';
-import type { SharedLease } from '../shared/lease.js';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { ConnectionPort } from '../connection/port.ts';
+import type { SharedLease } from '../shared/lease.ts';
 
 /** The longest wait from stop signal to SIGKILL, as a share of a lease. */
 const GRACE_SHARE = 1 / 5;

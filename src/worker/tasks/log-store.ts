@@ -1,13 +1,13 @@
 import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { fromFileName, toFileName } from '../../../system/entries.js';
-import type { MonotonicTime, WallTime } from '../../model/time.js';
-import type { StoredLogRef } from '../../protocol/schemas/logs.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';
-import { StoredLog } from './stored-log.js';
+import { fromFileName, toFileName } from '../../../system/entries.ts';
+import type { MonotonicTime, WallTime } from '../../model/time.ts';
+import type { StoredLogRef } from '../../protocol/schemas/logs.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { OutputStoreFactory, ReopenedStore } from '../executors/output.ts';
+import { StoredLog } from './stored-log.ts';
 
 interface Entry {
   /** The number that identifies the attempt in the cluster. */

@@ -1,13 +1,13 @@
-import { TransientMap } from '../../cluster/state/util/transient-map.js';
-import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { callLeader, type LeaderAccess } from '../connection/call-leader.js';
-import { AttemptOutput, toLogResponse } from '../executors/output.js';
-import { type AskLeader, removeDeletedLogs } from './deleted-logs.js';
-import { LogStore } from './log-store.js';
-import type { OutputPrinter } from './output-printer.js';
+import { TransientMap } from '../../cluster/state/util/transient-map.ts';
+import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
+import { AttemptOutput, toLogResponse } from '../executors/output.ts';
+import { type AskLeader, removeDeletedLogs } from './deleted-logs.ts';
+import { LogStore } from './log-store.ts';
+import type { OutputPrinter } from './output-printer.ts';
 
 /**
  * The memory for the output of finished attempts. It is kept for late readers, because the cluster

@@ -3,12 +3,12 @@
  * when the report to the leader or a scrape of the metrics asks for figures. Starting and ending a
  * task cost nothing, and a task that is younger than a second is never measured.
  */
-import type { AttemptUsage } from '../../model/tasks/usage.js';
-import type { MonotonicTime } from '../../model/time.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, waitAtMost } from '../../shared/clock.js';
-import type { ResourceSample } from '../resources/cgroups.js';
-import type { Attempt } from './attempt.js';
+import type { AttemptUsage } from '../../model/tasks/usage.ts';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { type Clock, waitAtMost } from '../../shared/clock.ts';
+import type { ResourceSample } from '../resources/cgroups.ts';
+import type { Attempt } from './attempt.ts';
 
 /** The kernel counts in ticks, so a shorter time gives no meaningful share of a core. */
 const MIN_INTERVAL_MS = 1000;

@@ -1,10 +1,10 @@
 /* Turns the outcome that an executor returns into the report that the leader gets. */
 
-import { pickHints } from '../../model/tasks/attempts.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type ExecutionOutcome, toReportedResult } from '../executors/executor.js';
-import type { Attempt } from './attempt.js';
-import type { OutcomeItem } from './reports.js';
+import { pickHints } from '../../model/tasks/attempts.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { type ExecutionOutcome, toReportedResult } from '../executors/executor.ts';
+import type { Attempt } from './attempt.ts';
+import type { OutcomeItem } from './reports.ts';
 
 export const LEASE_EXPIRED =
   'its lease could not be renewed: the worker did not reach a quorum in time';

@@ -6,13 +6,13 @@
  */
 import type { Writable } from 'node:stream';
 import { StringDecoder } from 'node:string_decoder';
-import type { WallTime } from '../../model/time.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { OutputStream } from '../executors/exec/launcher.js';
-import type { OutputCopy } from '../executors/output.js';
-import { getOwner } from './attempt.js';
+import type { WallTime } from '../../model/time.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { OutputStream } from '../executors/exec/launcher.ts';
+import type { OutputCopy } from '../executors/output.ts';
+import { getOwner } from './attempt.ts';
 
 /** How much may wait for the reader of stdout. */
 const MAX_WAITING_BYTES = 8 << 20;

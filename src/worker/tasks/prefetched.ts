@@ -18,12 +18,12 @@
  * An attempt that was not prefetched never waits here. The leader assigns such an attempt only if
  * the node has a slot for it in addition to all its prefetched attempts.
  */
-import { MAX_PREFETCH_WAIT_MS, type RunTime } from '../../model/tasks/prefetch.js';
-import type { MonotonicTime } from '../../model/time.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { ConnectionPort, ReportedItem } from '../connection/port.js';
-import type { Attempt } from './attempt.js';
-import type { Outbox, OutcomeItem } from './reports.js';
+import { MAX_PREFETCH_WAIT_MS, type RunTime } from '../../model/tasks/prefetch.ts';
+import type { MonotonicTime } from '../../model/time.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { ConnectionPort, ReportedItem } from '../connection/port.ts';
+import type { Attempt } from './attempt.ts';
+import type { Outbox, OutcomeItem } from './reports.ts';
 
 /** After an attempt has waited too long, the worker asks for no prefetched tasks for this long. */
 const COOLDOWN_MS = 1000;

@@ -1,5 +1,5 @@
-import type { KeyedRateLimit, RateBucket } from '../../model/queue.js';
-import { chargeStart, rateOpensAt } from '../../model/queues/rate-limit.js';
+import type { KeyedRateLimit, RateBucket } from '../../model/queue.ts';
+import { chargeStart, rateOpensAt } from '../../model/queues/rate-limit.ts';
 
 /** Assignments may arrive this much closer together than they were made. */
 const TOLERANCE_MS = 100;

@@ -1,4 +1,4 @@
-import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.js';
+import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.ts';
 
 /** The version of the replicated state that an assignment update shows. */
 export interface StateVersion {

@@ -1,15 +1,15 @@
-import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
-import type { RequestResult } from '../../protocol/transport.js';
-import { pause, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import { jitter, type Random } from '../../shared/random.js';
-import type { LeaderAccess } from '../connection/call-leader.js';
-import { CALL_TIMEOUT_MS, describeFailure, type ReportedItem } from '../connection/port.js';
-import { createOutcome, toReportedResult } from '../executors/executor.js';
-import type { Volumes } from '../volumes/volumes.js';
-import type { Attempts } from './attempts.js';
-import type { FinishedEpochs } from './reconcile.js';
-import { isProgress, type Outbox } from './reports.js';
+import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.ts';
+import type { RequestResult } from '../../protocol/transport.ts';
+import { pause, type Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import { jitter, type Random } from '../../shared/random.ts';
+import type { LeaderAccess } from '../connection/call-leader.ts';
+import { CALL_TIMEOUT_MS, describeFailure, type ReportedItem } from '../connection/port.ts';
+import { createOutcome, toReportedResult } from '../executors/executor.ts';
+import type { Volumes } from '../volumes/volumes.ts';
+import type { Attempts } from './attempts.ts';
+import type { FinishedEpochs } from './reconcile.ts';
+import { isProgress, type Outbox } from './reports.ts';
 
 /**
  * The parts of a worker that its session uses. `nodeId` and `connection` can change while the

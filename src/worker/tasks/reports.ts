@@ -1,11 +1,11 @@
-import { TransientMap } from '../../cluster/state/util/transient-map.js';
-import type { ReportVerdict } from '../../model/command.js';
-import type { InstanceStatus } from '../../model/service.js';
-import type { HistoryWrite } from '../../model/steps/history.js';
-import type { Progress } from '../../model/task.js';
-import type { ChildRequest, ReportsResponse } from '../../protocol/schemas/workers.js';
-import type { ReportedItem } from '../connection/port.js';
-import type { ReportedResult, WriteResult } from '../executors/executor.js';
+import { TransientMap } from '../../cluster/state/util/transient-map.ts';
+import type { ReportVerdict } from '../../model/command.ts';
+import type { InstanceStatus } from '../../model/service.ts';
+import type { HistoryWrite } from '../../model/steps/history.ts';
+import type { Progress } from '../../model/task.ts';
+import type { ChildRequest, ReportsResponse } from '../../protocol/schemas/workers.ts';
+import type { ReportedItem } from '../connection/port.ts';
+import type { ReportedResult, WriteResult } from '../executors/executor.ts';
 
 export type OutcomeItem = Exclude<ReportedItem, { readonly state: 'running' }>;
 

@@ -1,5 +1,5 @@
-import type { HistoryEntry, HistoryPage } from '../../model/steps/history.js';
-import type { ResultsPage } from '../../protocol/schemas/workflows.js';
+import type { HistoryEntry, HistoryPage } from '../../model/steps/history.ts';
+import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
 
 const MAX_BYTES = 32 << 20;
 const ENTRY_BYTES = 128;

@@ -1,7 +1,7 @@
-import type { HistoryPage } from '../../model/steps/history.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import { callLeader, type LeaderAccess } from '../connection/call-leader.js';
+import type { HistoryPage } from '../../model/steps/history.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
+import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
 
 /** Fetches a page of the results of an attempt's dependencies or children. */
 export function fetchResults(

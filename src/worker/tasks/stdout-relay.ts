@@ -23,7 +23,7 @@ import { fstatSync, readSync, writeSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import type { Writable } from 'node:stream';
 import { isMainThread } from 'node:worker_threads';
-import { systemClock } from '../../shared/clock.js';
+import { systemClock } from '../../shared/clock.ts';
 
 /** How long an exiting process waits for the reader of its stdout. */
 const LAST_LINES_MS = 2000;

@@ -1,14 +1,14 @@
-import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
-import { acceptRulesVersion } from '../../model/steps/task-rules.js';
-import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
-import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import { sleep } from '../../shared/clock.js';
-import type { LeaderAccess } from '../connection/call-leader.js';
-import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
-import type { RateGuard } from './rate-guard.js';
-import type { Outbox } from './reports.js';
-import type { ResultCache } from './result-cache.js';
-import { fetchHistory, fetchResults } from './results.js';
+import type { HistoryPage, HistoryWrite } from '../../model/steps/history.ts';
+import { acceptRulesVersion } from '../../model/steps/task-rules.ts';
+import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.ts';
+import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
+import { sleep } from '../../shared/clock.ts';
+import type { LeaderAccess } from '../connection/call-leader.ts';
+import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.ts';
+import type { RateGuard } from './rate-guard.ts';
+import type { Outbox } from './reports.ts';
+import type { ResultCache } from './result-cache.ts';
+import { fetchHistory, fetchResults } from './results.ts';
 
 /** How often a retry asks the rate guard again. */
 const GUARD_POLL_MS = 50;

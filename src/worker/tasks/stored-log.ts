@@ -7,12 +7,12 @@
 
 import { closeSync, fstatSync, openSync, readSync, rmSync, statSync, writeSync } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/tasks/output-times.js';
-import type { WallTime } from '../../model/time.js';
-import { PAGE_BYTES } from '../../protocol/log-frames.js';
-import type { OutputStream } from '../executors/exec/launcher.js';
-import type { OutputStore } from '../executors/output.js';
-import type { OutputChunk } from '../executors/output-ring.js';
+import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/tasks/output-times.ts';
+import type { WallTime } from '../../model/time.ts';
+import { PAGE_BYTES } from '../../protocol/log-frames.ts';
+import type { OutputStream } from '../executors/exec/launcher.ts';
+import type { OutputStore } from '../executors/output.ts';
+import type { OutputChunk } from '../executors/output-ring.ts';
 
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;

@@ -1,5 +1,5 @@
-import { getOrCreate } from '../../model/util/multimap.js';
-import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.js';
+import { getOrCreate } from '../../model/util/multimap.ts';
+import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.ts';
 
 /**
  * Returns an odd generation that is derived from the writer's epoch, which rises across the whole

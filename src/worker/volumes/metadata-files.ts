@@ -11,8 +11,8 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { overwriteAndSyncSync, syncDirectorySync } from '../../../system/sync.js';
-import { DIGEST_CHARS, digestListing } from './file-listing.js';
+import { overwriteAndSyncSync, syncDirectorySync } from '../../../system/sync.ts';
+import { DIGEST_CHARS, digestListing } from './file-listing.ts';
 
 const GENERATION_DIGITS = 16;
 /** Stands for a listing that is yet to be made. No copy matches it. */

@@ -1,10 +1,10 @@
 import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import { dirname, join } from 'node:path';
-import { syncDirectorySync } from '../../../system/sync.js';
-import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import type { SetAsideCopy } from '../../model/node.js';
-import { MAX_SET_ASIDE_COPIES, VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volume.js';
+import { syncDirectorySync } from '../../../system/sync.ts';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.ts';
+import type { SetAsideCopy } from '../../model/node.ts';
+import { MAX_SET_ASIDE_COPIES, VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volume.ts';
 
 const NAME = new RegExp(VOLUME_NAME_PATTERN);
 const ID = new RegExp(VOLUME_ID_PATTERN);

@@ -2,10 +2,10 @@ import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
-import type { VolumeRef } from '../../model/volume.js';
-import { readMark, writeGeneration, writeMark } from './metadata-files.js';
-import type { VolumeRemovals } from './volume-removals.js';
+import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.ts';
+import type { VolumeRef } from '../../model/volume.ts';
+import { readMark, writeGeneration, writeMark } from './metadata-files.ts';
+import type { VolumeRemovals } from './volume-removals.ts';
 
 const STAGED = /^\.restore-(\d+)-(.+)$/;
 

@@ -8,9 +8,9 @@
  * 5. When all of the attempt's processes have ended, raise the generations again, and let the next
  *    writer in.
  */
-import type { VolumeRef } from '../../model/volume.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { ExecUser } from '../executors/exec/exec-user.js';
+import type { VolumeRef } from '../../model/volume.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import type { ExecUser } from '../executors/exec/exec-user.ts';
 import {
   codedFailure,
   type ExecutionOutcome,
@@ -19,10 +19,10 @@ import {
   type RunningAttempt,
   stoppedBeforeStart,
   stoppedOutcome,
-} from '../executors/executor.js';
-import { openTo, setOwnerOnce } from '../executors/volume-access.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { DirectoryLocks } from '../resources/directory-locks.js';
+} from '../executors/executor.ts';
+import { openTo, setOwnerOnce } from '../executors/volume-access.ts';
+import type { AttemptResources } from '../resources/attempt-resources.ts';
+import type { DirectoryLocks } from '../resources/directory-locks.ts';
 
 type MountedVolumes = NonNullable<AttemptResources['volumes']>;
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { connectToHolder, type FolderLock, lockFolder } from '../../../system/folder-lock.js';
+import { connectToHolder, type FolderLock, lockFolder } from '../../../system/folder-lock.ts';
 
 /** Says which volumes belong to this worker, if several processes share a directory for volumes. */
 export interface VolumeShare {

@@ -6,9 +6,9 @@ import {
   MAX_LEFTOVER_ERROR_CHARS,
   MAX_LEFTOVERS,
   type VolumeLeftover,
-} from '../../model/volume.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+} from '../../model/volume.ts';
+import type { Clock } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 
 /** A removal may have failed only because the container engine was down. */
 const RETRY_MS = 600_000;

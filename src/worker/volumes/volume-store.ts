@@ -12,8 +12,8 @@
  */
 import * as fs from 'node:fs';
 import { join, resolve } from 'node:path';
-import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
-import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
+import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.ts';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.ts';
 import {
   type DeclaredVolume,
   generationOf,
@@ -21,20 +21,20 @@ import {
   toVolumeRef,
   VOLUME_ID_PATTERN,
   type VolumeRef,
-} from '../../model/volume.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+} from '../../model/volume.ts';
+import type { Clock, Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
 import {
   checkListing,
   readGeneration,
   readMark,
   writeGeneration,
   writeMark,
-} from './metadata-files.js';
-import { PrivateLogs } from './private-logs.js';
-import { SetAsideCopies } from './replaced-copies.js';
-import { StagedVolumes } from './staged-volumes.js';
-import type { VolumeRemovals } from './volume-removals.js';
+} from './metadata-files.ts';
+import { PrivateLogs } from './private-logs.ts';
+import { SetAsideCopies } from './replaced-copies.ts';
+import { StagedVolumes } from './staged-volumes.ts';
+import type { VolumeRemovals } from './volume-removals.ts';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
 export interface VolumeStore {

@@ -13,30 +13,30 @@
  */
 import { existsSync, realpathSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
-import { createOwnDirectory } from '../../../system/root-directory.js';
-import { toLocalName } from '../../model/application.js';
-import type { SetAsideCopy } from '../../model/node.js';
+import { type FolderLock, lockFolder } from '../../../system/folder-lock.ts';
+import { createOwnDirectory } from '../../../system/root-directory.ts';
+import { toLocalName } from '../../model/application.ts';
+import type { SetAsideCopy } from '../../model/node.ts';
 import {
   type DeclaredVolume,
   generationOf,
   type VolumeChanges,
   type VolumeRef,
-} from '../../model/volume.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, pause, type Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { ExecUser } from '../executors/exec/exec-user.js';
-import type { Executor } from '../executors/executor.js';
-import { checkOwner } from '../executors/volume-access.js';
-import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
-import { DirectoryLocks } from '../resources/directory-locks.js';
-import { findOrphanedVariables } from '../resources/processes.js';
-import { Generations } from './generations.js';
-import { type LocatedVolumes, startWithVolumes, type VolumeAttemptHost } from './volume-attempt.js';
-import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
-import { VolumeRemovals, type VolumeRemovalsOptions } from './volume-removals.js';
-import { VolumeDirectory, type VolumeStore } from './volume-store.js';
+} from '../../model/volume.ts';
+import type { Assignment } from '../../protocol/schemas/workers.ts';
+import { type Clock, pause, type Timer } from '../../shared/clock.ts';
+import type { Logger } from '../../shared/logger.ts';
+import type { ExecUser } from '../executors/exec/exec-user.ts';
+import type { Executor } from '../executors/executor.ts';
+import { checkOwner } from '../executors/volume-access.ts';
+import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.ts';
+import { DirectoryLocks } from '../resources/directory-locks.ts';
+import { findOrphanedVariables } from '../resources/processes.ts';
+import { Generations } from './generations.ts';
+import { type LocatedVolumes, startWithVolumes, type VolumeAttemptHost } from './volume-attempt.ts';
+import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.ts';
+import { VolumeRemovals, type VolumeRemovalsOptions } from './volume-removals.ts';
+import { VolumeDirectory, type VolumeStore } from './volume-store.ts';
 
 /** How often the worker looks for volumes that were copied here, or have disappeared. */
 const SCAN_MS = 5000;

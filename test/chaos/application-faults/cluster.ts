@@ -1,13 +1,13 @@
 /** Three machines with the cluster of docs/operations/setup.md, and the shell of its operator. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { Machines } from '../../e2e/deploy/machines.js';
-import { commandsOfMachines, type Typed } from '../../e2e/deploy/page.js';
-import { CGROUPS, INSTALLED, QUORATE } from '../../support/bookshop/install.js';
-import { getSection, runScript } from '../../support/bookshop/readme.js';
-import { TRAEFIK_WORKER_ARGS } from '../../support/e2e/https.js';
-import { waitFor } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { Machines } from '../../e2e/deploy/machines.ts';
+import { commandsOfMachines, type Typed } from '../../e2e/deploy/page.ts';
+import { CGROUPS, INSTALLED, QUORATE } from '../../support/bookshop/install.ts';
+import { getSection, runScript } from '../../support/bookshop/readme.ts';
+import { TRAEFIK_WORKER_ARGS } from '../../support/e2e/https.ts';
+import { waitFor } from '../../support/wait.ts';
 
 export const ADDRESSES = ['10.0.0.1', '10.0.0.2', '10.0.0.3'] as const;
 export const NODES = ADDRESSES.slice(1);

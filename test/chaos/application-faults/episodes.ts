@@ -2,18 +2,18 @@
  * Causes the troubles of a plan, at most two at a time. Whenever none is left, an episode is over,
  * and the site must recover before the next begins.
  */
-import { sleep, systemClock } from '../../../src/shared/clock.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
 import {
   type Episode,
   isComplete,
   measureRecovery,
   type Span,
-} from '../../support/bookshop/verdict.js';
-import { startViews, type Visit, type Visitors } from '../../support/bookshop/visitors.js';
-import { isDeploy, isRollout, type Trouble } from './plan.js';
-import { log } from './report.js';
-import type { Site } from './site.js';
-import { CAUSES } from './troubles.js';
+} from '../../support/bookshop/verdict.ts';
+import { startViews, type Visit, type Visitors } from '../../support/bookshop/visitors.ts';
+import { isDeploy, isRollout, type Trouble } from './plan.ts';
+import { log } from './report.ts';
+import type { Site } from './site.ts';
+import { CAUSES } from './troubles.ts';
 
 /** The site serves again when it has accepted this many orders in a row. */
 const STREAK = 8;

@@ -21,13 +21,13 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { Machines } from '../../e2e/deploy/machines.js';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { install } from '../../support/bookshop/install.js';
-import { NO_HTTPS } from '../../support/e2e/https.js';
-import { enterMountNamespace } from '../../support/e2e/mounts.js';
-import { needsPackages } from '../../support/python.js';
-import { getSeeds } from '../../support/simulated/seeds.js';
+import { Machines } from '../../e2e/deploy/machines.ts';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { install } from '../../support/bookshop/install.ts';
+import { NO_HTTPS } from '../../support/e2e/https.ts';
+import { enterMountNamespace } from '../../support/e2e/mounts.ts';
+import { needsPackages } from '../../support/python.ts';
+import { getSeeds } from '../../support/simulated/seeds.ts';
 
 /** In this week, both deploys overlap nothing. */
 const DEFAULT_SEED = '7';

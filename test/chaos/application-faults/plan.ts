@@ -1,6 +1,6 @@
 /** The order of a week's troubles, which follows from its seed. */
-import { fraction } from '../../../src/shared/random.js';
-import { seededRandom } from '../../support/seeded-random.js';
+import { fraction } from '../../../src/shared/random.ts';
+import { seededRandom } from '../../support/seeded-random.ts';
 
 export const TROUBLES = [
   'deploy',

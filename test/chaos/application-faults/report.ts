@@ -8,8 +8,8 @@ import {
   measureRecovery,
   namesFailingQueue,
   overlaps,
-} from '../../support/bookshop/verdict.js';
-import type { Outcome } from '../../support/bookshop/visitors.js';
+} from '../../support/bookshop/verdict.ts';
+import type { Outcome } from '../../support/bookshop/visitors.ts';
 
 const toSeconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
 

@@ -4,11 +4,11 @@ import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { TaskView } from '../../../src/client/index.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { startStore } from '../../support/backups/stores.js';
-import { MailServer, PaymentApi } from '../../support/bookshop/providers.js';
-import { getScript, getScripts } from '../../support/bookshop/readme.js';
+import type { TaskView } from '../../../src/client/index.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { startStore } from '../../support/backups/stores.ts';
+import { MailServer, PaymentApi } from '../../support/bookshop/providers.ts';
+import { getScript, getScripts } from '../../support/bookshop/readme.ts';
 import {
   type Ending,
   type Evidence,
@@ -18,8 +18,8 @@ import {
   type MailTask,
   type Orders,
   type StatusOutput,
-} from '../../support/bookshop/verdict.js';
-import type { Visit } from '../../support/bookshop/visitors.js';
+} from '../../support/bookshop/verdict.ts';
+import type { Visit } from '../../support/bookshop/visitors.ts';
 import {
   addImage,
   type Pebble,
@@ -27,11 +27,11 @@ import {
   startPebble,
   TRAEFIK_SCRIPT,
   writeApiCertificate,
-} from '../../support/e2e/https.js';
-import { createWait } from '../../support/wait.js';
-import { Cluster, NODES, OUTSIDE, PROXY_NODE } from './cluster.js';
-import { READERS } from './plan.js';
-import { log } from './report.js';
+} from '../../support/e2e/https.ts';
+import { createWait } from '../../support/wait.ts';
+import { Cluster, NODES, OUTSIDE, PROXY_NODE } from './cluster.ts';
+import { READERS } from './plan.ts';
+import { log } from './report.ts';
 
 const SERVICES = ['db', 'web', 'mails', 'orders'];
 const POLL_MS = 500;

@@ -4,10 +4,10 @@
  */
 import { appendFileSync, cpSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { getScript } from '../../support/bookshop/readme.js';
-import { OUTAGE_MS, READERS, type TroubleName } from './plan.js';
-import { poll, type Site } from './site.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { getScript } from '../../support/bookshop/readme.ts';
+import { OUTAGE_MS, READERS, type TroubleName } from './plan.ts';
+import { poll, type Site } from './site.ts';
 
 export interface Context {
   readonly site: Site;

@@ -3,14 +3,14 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { findLeftovers, judge } from '../../support/bookshop/verdict.js';
-import { Visitors } from '../../support/bookshop/visitors.js';
-import { packageRoot } from '../../support/package-root.js';
-import { ADDRESSES, OUTSIDE } from './cluster.js';
-import { runEpisodes } from './episodes.js';
-import { planWeek, READERS } from './plan.js';
-import { formatWeek, log } from './report.js';
-import { Site } from './site.js';
+import { findLeftovers, judge } from '../../support/bookshop/verdict.ts';
+import { Visitors } from '../../support/bookshop/visitors.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { ADDRESSES, OUTSIDE } from './cluster.ts';
+import { runEpisodes } from './episodes.ts';
+import { planWeek, READERS } from './plan.ts';
+import { formatWeek, log } from './report.ts';
+import { Site } from './site.ts';
 
 const seed = Number(process.argv[2]);
 /** `TROUBLES=reboot,deploy` leaves the others out, to look into a fault. */

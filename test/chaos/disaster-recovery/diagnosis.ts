@@ -2,7 +2,7 @@
  * Prints what helps to understand a failed step. The machines are gone when the night ends, and
  * another run takes half an hour, so the output is generous.
  */
-import { log, logError, type Shop } from './shop.js';
+import { log, logError, type Shop } from './shop.ts';
 
 const SERVICES = [
   'traefik.proxy',

@@ -49,20 +49,20 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { findObstacle, runInBed } from '../../e2e/installer/bed.js';
-import { packBuild } from '../../e2e/installer/package.js';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { skipWithout } from '../../support/backups/stores.js';
-import { install } from '../../support/bookshop/install.js';
-import { NO_HTTPS } from '../../support/e2e/https.js';
-import { enterMountNamespace } from '../../support/e2e/mounts.js';
-import t from '../../support/exact-tap.js';
-import { needsPackages } from '../../support/python.js';
-import { makeNextBuild } from '../next-build.js';
-import { printDiagnosis, printNotifications } from './diagnosis.js';
-import { log, logError, Shop } from './shop.js';
-import { collectSoftware, NEXT_PACKAGE } from './software.js';
-import { type Figures, STEPS } from './steps.js';
+import { findObstacle, runInBed } from '../../e2e/installer/bed.ts';
+import { packBuild } from '../../e2e/installer/package.ts';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { skipWithout } from '../../support/backups/stores.ts';
+import { install } from '../../support/bookshop/install.ts';
+import { NO_HTTPS } from '../../support/e2e/https.ts';
+import { enterMountNamespace } from '../../support/e2e/mounts.ts';
+import t from '../../support/exact-tap.ts';
+import { needsPackages } from '../../support/python.ts';
+import { makeNextBuild } from '../next-build.ts';
+import { printDiagnosis, printNotifications } from './diagnosis.ts';
+import { log, logError, Shop } from './shop.ts';
+import { collectSoftware, NEXT_PACKAGE } from './software.ts';
+import { type Figures, STEPS } from './steps.ts';
 
 /** Prints a column for each step that has ended. */
 function printFigures(steps: ReadonlyMap<number, Figures>): void {

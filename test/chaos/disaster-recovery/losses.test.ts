@@ -4,9 +4,9 @@
  * among the visits, so it must never count.
  */
 
-import type { Visit } from '../../support/bookshop/visitors.js';
-import t from '../../support/exact-tap.js';
-import { countLosses } from './losses.js';
+import type { Visit } from '../../support/bookshop/visitors.ts';
+import t from '../../support/exact-tap.ts';
+import { countLosses } from './losses.ts';
 
 const visit = (id: string, more: Partial<Visit> = {}): Visit => ({
   id,

@@ -2,9 +2,9 @@
  * Counts what has become of the orders. Only the states of the orders come from the shop. Everything
  * else comes from what the visitors, the payment API and the mail server have noted for themselves.
  */
-import type { Mail } from '../../support/bookshop/providers.js';
-import type { Mails, Orders } from '../../support/bookshop/verdict.js';
-import type { Visit } from '../../support/bookshop/visitors.js';
+import type { Mail } from '../../support/bookshop/providers.ts';
+import type { Mails, Orders } from '../../support/bookshop/verdict.ts';
+import type { Visit } from '../../support/bookshop/visitors.ts';
 
 export interface Ledgers extends Mails {
   readonly orders: Orders;

@@ -14,15 +14,15 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
-import { QuorateClient } from '../../../src/client/index.js';
-import type { Bed, Machine } from '../../e2e/installer/bed.js';
-import { editFile } from '../../e2e/installer/guide.js';
-import { startStore, type TestStore } from '../../support/backups/stores.js';
-import { INSTALLED } from '../../support/bookshop/install.js';
-import { MailServer, PaymentApi } from '../../support/bookshop/providers.js';
-import { getScript, getScripts, runScript } from '../../support/bookshop/readme.js';
-import type { Mails, Orders } from '../../support/bookshop/verdict.js';
-import { type Visit, Visitors } from '../../support/bookshop/visitors.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import type { Bed, Machine } from '../../e2e/installer/bed.ts';
+import { editFile } from '../../e2e/installer/guide.ts';
+import { startStore, type TestStore } from '../../support/backups/stores.ts';
+import { INSTALLED } from '../../support/bookshop/install.ts';
+import { MailServer, PaymentApi } from '../../support/bookshop/providers.ts';
+import { getScript, getScripts, runScript } from '../../support/bookshop/readme.ts';
+import type { Mails, Orders } from '../../support/bookshop/verdict.ts';
+import { type Visit, Visitors } from '../../support/bookshop/visitors.ts';
 import {
   ADD_TRAEFIK_SCRIPT,
   BUILD_IMAGE_SCRIPT,
@@ -30,13 +30,13 @@ import {
   startPebble,
   TRAEFIK_SCRIPT,
   writeApiCertificate,
-} from '../../support/e2e/https.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import { PACKED_FILE, usePackedFile } from '../../support/own-package.js';
-import { createWait } from '../../support/wait.js';
-import type { Ledgers } from './losses.js';
-import { BUILT_RELEASE } from './software.js';
-import type { Message } from './verdict.js';
+} from '../../support/e2e/https.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import { PACKED_FILE, usePackedFile } from '../../support/own-package.ts';
+import { createWait } from '../../support/wait.ts';
+import type { Ledgers } from './losses.ts';
+import { BUILT_RELEASE } from './software.ts';
+import type { Message } from './verdict.ts';
 
 /** The public address of this process, which plays the store, the receiver and the providers. */
 const OUTSIDE = '192.0.2.254';

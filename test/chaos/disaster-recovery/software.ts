@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { PYTHON } from '../../support/python.js';
+import { PYTHON } from '../../support/python.ts';
 
 /** Where a machine finds the bookshop as the section "Install a release" has built it. */
 export const BUILT_RELEASE = '/srv/built-release';

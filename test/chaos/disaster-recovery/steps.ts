@@ -3,17 +3,17 @@
  * a working shop. A step throws only if the night cannot continue.
  */
 
-import { ALERT_KINDS } from '../../../src/model/alert-kinds.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { packageVersion } from '../../../src/shared/package.js';
-import type { Machine } from '../../e2e/installer/bed.js';
-import { getScript, getSection } from '../../support/bookshop/readme.js';
-import type { Visit } from '../../support/bookshop/visitors.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import { PACKED_FILE } from '../../support/own-package.js';
-import { countLosses, type Losses } from './losses.js';
-import { log, logError, type Shop, until } from './shop.js';
-import { NEXT_PACKAGE } from './software.js';
+import { ALERT_KINDS } from '../../../src/model/alert-kinds.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { packageVersion } from '../../../src/shared/package.ts';
+import type { Machine } from '../../e2e/installer/bed.ts';
+import { getScript, getSection } from '../../support/bookshop/readme.ts';
+import type { Visit } from '../../support/bookshop/visitors.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import { PACKED_FILE } from '../../support/own-package.ts';
+import { countLosses, type Losses } from './losses.ts';
+import { log, logError, type Shop, until } from './shop.ts';
+import { NEXT_PACKAGE } from './software.ts';
 import {
   findDatabaseMessage,
   judgeClusterLoss,
@@ -23,7 +23,7 @@ import {
   type Readings,
   type Rehearsal,
   SOME_ORDERS,
-} from './verdict.js';
+} from './verdict.ts';
 
 export type Figures = Losses & {
   readonly commands: number;

@@ -2,12 +2,12 @@
  * Each test begins with the evidence of a good step. It then spoils one part of that evidence at a
  * time, and expects exactly the matching fault.
  */
-import { formatRequest } from '../../../src/manager/notify/formats.js';
-import { createTestItem, type MessageItem } from '../../../src/manager/notify/message.js';
-import type { ChannelSettings } from '../../../src/model/channel.js';
-import type { Visit } from '../../support/bookshop/visitors.js';
-import t from '../../support/exact-tap.js';
-import type { Ledgers } from './losses.js';
+import { formatRequest } from '../../../src/manager/notify/formats.ts';
+import { createTestItem, type MessageItem } from '../../../src/manager/notify/message.ts';
+import type { ChannelSettings } from '../../../src/model/channel.ts';
+import type { Visit } from '../../support/bookshop/visitors.ts';
+import t from '../../support/exact-tap.ts';
+import type { Ledgers } from './losses.ts';
 import {
   ALARM_MS,
   type ClusterLossEvidence,
@@ -20,7 +20,7 @@ import {
   type RestoreEvidence,
   type RoutineEvidence,
   SOME_ORDERS,
-} from './verdict.js';
+} from './verdict.ts';
 
 const toVisit = (id: string): Visit => ({
   id,

@@ -5,8 +5,8 @@
  * This file is pure, so that verdict.test.ts can show each rule to fail without playing a night.
  * Times that end in `At` are on the wall clock, in milliseconds.
  */
-import type { Visit } from '../../support/bookshop/visitors.js';
-import { countLosses, type Ledgers, type Losses } from './losses.js';
+import type { Visit } from '../../support/bookshop/visitors.ts';
+import { countLosses, type Ledgers, type Losses } from './losses.ts';
 
 /** A person must hear of an outage within this time, by a message or by a missing heartbeat. */
 export const ALARM_MS = 180_000;

@@ -3,10 +3,10 @@
  * never asks the managers. In case of doubt it says no, for example if a name is wrong but an old
  * connection may still be open.
  */
-import type { Random } from '../../../src/shared/random.js';
-import { API_PORT, type Cluster, PEER_PORT } from './cluster.js';
-import type { NameRecord } from './name-server.js';
-import type { Machine, Verdict } from './network.js';
+import type { Random } from '../../../src/shared/random.ts';
+import { API_PORT, type Cluster, PEER_PORT } from './cluster.ts';
+import type { NameRecord } from './name-server.ts';
+import type { Machine, Verdict } from './network.ts';
 
 interface NameFault {
   readonly kind: 'slow' | 'silent' | 'wrong' | 'absent';

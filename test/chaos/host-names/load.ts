@@ -1,6 +1,6 @@
 /** Submits tasks, and remembers which of them were acknowledged. */
-import { type Cluster, until } from './cluster.js';
-import type { Machine } from './network.js';
+import { type Cluster, until } from './cluster.ts';
+import type { Machine } from './network.ts';
 
 const SUBMIT_EVERY_MS = 1000;
 

@@ -29,11 +29,11 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { getSeeds } from '../../support/simulated/seeds.js';
-import { collectOutput } from './cluster.js';
-import { runSeed } from './seed.js';
-import { STORIES } from './stories.js';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { getSeeds } from '../../support/simulated/seeds.ts';
+import { collectOutput } from './cluster.ts';
+import { runSeed } from './seed.ts';
+import { STORIES } from './stories.ts';
 
 /** When the first process in these namespaces ends, the kernel removes everything else in them. */
 const NAMESPACES = ['--pid', '--mount', '--net', '--fork', '--kill-child', '--mount-proc'];

@@ -1,10 +1,10 @@
 /** One seed: rounds of faults under a light load, and the promises that must hold after each. */
 import { setTimeout as delay } from 'node:timers/promises';
-import { SimRandom } from '../../support/simulated/random.js';
-import { API_PORT, Cluster, PEER_PORT, type Shape, until } from './cluster.js';
-import { Faults } from './faults.js';
-import { Load } from './load.js';
-import type { Machine } from './network.js';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { API_PORT, Cluster, PEER_PORT, type Shape, until } from './cluster.ts';
+import { Faults } from './faults.ts';
+import { Load } from './load.ts';
+import type { Machine } from './network.ts';
 
 const ROUNDS = 5;
 /** The promises must hold this long after a change. */

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
-import { Cluster, collectOutput, PEER_PORT, type Shape, until } from './cluster.js';
-import { Load } from './load.js';
-import type { Machine } from './network.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { Cluster, collectOutput, PEER_PORT, type Shape, until } from './cluster.ts';
+import { Load } from './load.ts';
+import type { Machine } from './network.ts';
 
 const USUAL: Shape = { managers: 3, family: 4, usesTls: true, style: 'names' };
 const NEVER = Number.POSITIVE_INFINITY;

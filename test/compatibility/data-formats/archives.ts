@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { VERSIONS } from '../../../src/model/versions.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { VERSIONS } from '../../../src/model/versions.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 export const FIXTURES = join(packageRoot(), 'test/fixtures');
 

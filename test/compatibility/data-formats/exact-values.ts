@@ -1,10 +1,10 @@
 /** A waiting task whose steps hold values that JSON lacks. */
 import { inspect } from 'node:util';
-import { QuorateClient } from '../../../src/client/index.js';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { Worker } from '../../../src/worker/index.js';
-import type { Test } from '../../support/exact-tap.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { Worker } from '../../../src/worker/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
 
 export const VALUES_TASK = 'exact-values';
 

@@ -2,17 +2,17 @@
  * The part of the story with the optional fields of commands and
  * records. Streams and aborted steps need a real worker, so they are in sdk-story.ts.
  */
-import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import type { Replica } from '../../../src/manager/replica/replica.js';
-import { createAlert } from '../../../src/model/alert.js';
-import { ALERT_KINDS, type AlertCode } from '../../../src/model/alert-kinds.js';
-import type { Problem } from '../../../src/model/channel.js';
-import type { Command } from '../../../src/model/command.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { STORE, toStoredBackup } from '../../support/backups/examples.js';
-import { handler } from '../../support/cluster/replicas.js';
-import { waitUntil } from '../../support/wait.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import type { Replica } from '../../../src/manager/replica/replica.ts';
+import { createAlert } from '../../../src/model/alert.ts';
+import { ALERT_KINDS, type AlertCode } from '../../../src/model/alert-kinds.ts';
+import type { Problem } from '../../../src/model/channel.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { STORE, toStoredBackup } from '../../support/backups/examples.ts';
+import { handler } from '../../support/cluster/replicas.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 const DAY = 86_400_000;
 

@@ -4,9 +4,9 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { QuorateClient } from '../../../src/client/index.js';
-import type { Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 /** More output than a result holds, so that only the log on the node has all of it. */
 const LOG_LINES = 30_000;

@@ -2,14 +2,14 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, parse } from 'node:path';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.js';
-import { cli } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { FIXTURES, listReleased, unpack } from './archives.js';
-import { checkMachineStory, SERVICE_VOLUMES } from './machine-story.js';
-import { NODES, startMachines, toTextFile } from './machines.js';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.ts';
+import { cli } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { FIXTURES, listReleased, unpack } from './archives.ts';
+import { checkMachineStory, SERVICE_VOLUMES } from './machine-story.ts';
+import { NODES, startMachines, toTextFile } from './machines.ts';
 
 for (const release of listReleased())
   t.test(`the machines of ${release}`, async (t) => {

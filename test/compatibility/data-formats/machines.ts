@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { readAccess } from '../../../src/agent/files.js';
-import type * as Sdk from '../../../src/client/index.js';
-import { type CliCall, startCli } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { freePorts } from '../../support/processes.js';
-import { waitFor } from '../../support/wait.js';
-import { writeHandlers } from './machine-story.js';
+import { readAccess } from '../../../src/agent/files.ts';
+import type * as Sdk from '../../../src/client/index.ts';
+import { type CliCall, startCli } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { freePorts } from '../../support/processes.ts';
+import { waitFor } from '../../support/wait.ts';
+import { writeHandlers } from './machine-story.ts';
 
 export const NODES = ['w1', 'a1'];
 

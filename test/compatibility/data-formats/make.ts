@@ -7,22 +7,22 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { gzipSync } from 'node:zlib';
-import type { LogIndex } from '../../../raft/ids.js';
-import { createBackup } from '../../../src/manager/backups/create.js';
-import { openBackup, saveBackup } from '../../../src/manager/backups/file.js';
-import { Recovery } from '../../../src/manager/bootstrap/recover.js';
-import { restore } from '../../../src/manager/bootstrap/restore.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { startManager } from '../../../src/manager/manager.js';
-import { LeaderNotifier } from '../../../src/manager/notify/leader.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import { configOf, founded } from '../../support/manager/bootstrapped.js';
-import { waitUntil } from '../../support/wait.js';
-import { FIXTURES, pack } from './archives.js';
-import { dumpDirectory } from './dump.js';
-import { playStory } from './story.js';
+import type { LogIndex } from '../../../raft/ids.ts';
+import { createBackup } from '../../../src/manager/backups/create.ts';
+import { openBackup, saveBackup } from '../../../src/manager/backups/file.ts';
+import { Recovery } from '../../../src/manager/bootstrap/recover.ts';
+import { restore } from '../../../src/manager/bootstrap/restore.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { startManager } from '../../../src/manager/manager.ts';
+import { LeaderNotifier } from '../../../src/manager/notify/leader.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import { configOf, founded } from '../../support/manager/bootstrapped.ts';
+import { waitUntil } from '../../support/wait.ts';
+import { FIXTURES, pack } from './archives.ts';
+import { dumpDirectory } from './dump.ts';
+import { playStory } from './story.ts';
 
 /** Writes a set to the new directory `target`. `name` is the release that its backup names. */
 export async function writeFixtures(target: string, name: string): Promise<void> {

@@ -1,10 +1,10 @@
 /** The part of the story with the fields of a probation. */
-import type { Replica } from '../../../src/manager/replica/replica.js';
-import type { Command } from '../../../src/model/command.js';
-import type { TaskId } from '../../../src/model/ids.js';
-import type { AttemptResult } from '../../../src/model/task.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { register, submit } from '../../support/cluster/replicas.js';
+import type { Replica } from '../../../src/manager/replica/replica.ts';
+import type { Command } from '../../../src/model/command.ts';
+import type { TaskId } from '../../../src/model/ids.ts';
+import type { AttemptResult } from '../../../src/model/task.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { register, submit } from '../../support/cluster/replicas.ts';
 
 /** The manager, and the functions with which story.ts plays its workers and services. */
 interface Stage {

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { findRelease, RULES, type Rule, VERSIONS } from '../../../src/model/versions.js';
-import { FIXTURES } from './archives.js';
-import { RULE_STORIES } from './rule-stories.js';
+import { findRelease, RULES, type Rule, VERSIONS } from '../../../src/model/versions.ts';
+import { FIXTURES } from './archives.ts';
+import { RULE_STORIES } from './rule-stories.ts';
 
 /** The file of each story, in the set of the last release without the story's rule. */
 export const listRuleFixtures = () =>

@@ -6,12 +6,12 @@
  * release, so it must not assert what only the new rule would do.
  */
 
-import type { ReportItem } from '../../../src/model/command.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { Rule } from '../../../src/model/versions.js';
-import { item, submit } from '../../support/cluster/replicas.js';
-import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
+import type { ReportItem } from '../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { Rule } from '../../../src/model/versions.ts';
+import { item, submit } from '../../support/cluster/replicas.ts';
+import { after, RetryStory, withContents } from '../../support/cluster/retry-story.ts';
 import {
   A,
   add,
@@ -28,9 +28,9 @@ import {
   SKIPS_OVERLAP,
   times,
   workflow,
-} from '../../support/cluster/story.js';
-import { MISMATCH, Rollout } from '../../support/probation/rollout.js';
-import { program, serving } from '../../support/services/definitions.js';
+} from '../../support/cluster/story.ts';
+import { MISMATCH, Rollout } from '../../support/probation/rollout.ts';
+import { program, serving } from '../../support/services/definitions.ts';
 
 /** The rules that `apply` never reads, each with the test of the code that does read it. */
 export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {

@@ -4,17 +4,17 @@
  */
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { getNewestVersion, RULES, VERSIONS } from '../../../src/model/versions.js';
-import { cli, startCli, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { freePorts } from '../../support/processes.js';
-import { waitFor } from '../../support/wait.js';
-import { FIXTURES, unpack } from './archives.js';
-import { dumpDirectory } from './dump.js';
-import { listRuleFixtures } from './rule-fixtures.js';
-import { RULE_STORIES, RULES_OUTSIDE_APPLY } from './rule-stories.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { getNewestVersion, RULES, VERSIONS } from '../../../src/model/versions.ts';
+import { cli, startCli, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { freePorts } from '../../support/processes.ts';
+import { waitFor } from '../../support/wait.ts';
+import { FIXTURES, unpack } from './archives.ts';
+import { dumpDirectory } from './dump.ts';
+import { listRuleFixtures } from './rule-fixtures.ts';
+import { RULE_STORIES, RULES_OUTSIDE_APPLY } from './rule-stories.ts';
 
 const SECOND_TASK_FOR_A_KEY = join(FIXTURES, '0.12.0/rules/undoingCountsAsEnded-key.tar.gz');
 

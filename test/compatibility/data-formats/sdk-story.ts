@@ -1,15 +1,15 @@
 /** The part of the story that an application plays, so that the data is what the API really writes. */
 import { EventEmitter, once } from 'node:events';
-import { QuorateClient } from '../../../src/client/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
 import {
   defineHandlers,
   NonRetryableError,
   PostponeError,
   Worker,
-} from '../../../src/worker/index.js';
-import { waitUntil } from '../../support/wait.js';
-import { playTaskRulesStory, taskRuleHandlers } from './task-rules-story.js';
+} from '../../../src/worker/index.ts';
+import { waitUntil } from '../../support/wait.ts';
+import { playTaskRulesStory, taskRuleHandlers } from './task-rules-story.ts';
 
 const LATER = '100d';
 const DEPLOY_KEY = { key: 'deploy', onConflict: 'replace' } as const;

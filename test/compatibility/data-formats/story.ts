@@ -1,9 +1,9 @@
-import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import type { RestoreSource } from '../../../src/model/backups/volumes.js';
-import type { Command, CommandOf } from '../../../src/model/command.js';
-import { getLatest } from '../../../src/model/deployment.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { findTask } from '../../../src/cluster/queries/views.ts';
+import type { RunningManager } from '../../../src/manager/manager.ts';
+import type { RestoreSource } from '../../../src/model/backups/volumes.ts';
+import type { Command, CommandOf } from '../../../src/model/command.ts';
+import { getLatest } from '../../../src/model/deployment.ts';
 import {
   epoch,
   nodeId,
@@ -11,20 +11,20 @@ import {
   session,
   type TaskId,
   taskId,
-} from '../../../src/model/ids.js';
-import { DEFAULT_UPDATE, type InstanceTemplate } from '../../../src/model/service.js';
-import { NO_RESULT } from '../../../src/model/task.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/tasks/attempts.js';
-import { HANDED_BACK, PREFETCH_FEATURE } from '../../../src/model/tasks/prefetch.js';
-import { withOptions } from '../../../src/model/tasks/spec.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import { STORE, toStoredBackup } from '../../support/backups/examples.js';
-import { handler, item, register, submit } from '../../support/cluster/replicas.js';
-import { waitUntil } from '../../support/wait.js';
-import { playFieldStory } from './field-story.js';
-import { playProbationStory } from './probation-story.js';
-import { playSdkStory } from './sdk-story.js';
+} from '../../../src/model/ids.ts';
+import { DEFAULT_UPDATE, type InstanceTemplate } from '../../../src/model/service.ts';
+import { NO_RESULT } from '../../../src/model/task.ts';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/tasks/attempts.ts';
+import { HANDED_BACK, PREFETCH_FEATURE } from '../../../src/model/tasks/prefetch.ts';
+import { withOptions } from '../../../src/model/tasks/spec.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import { STORE, toStoredBackup } from '../../support/backups/examples.ts';
+import { handler, item, register, submit } from '../../support/cluster/replicas.ts';
+import { waitUntil } from '../../support/wait.ts';
+import { playFieldStory } from './field-story.ts';
+import { playProbationStory } from './probation-story.ts';
+import { playSdkStory } from './sdk-story.ts';
 
 /** A date in 2100, so that nothing comes due during the scenario or in later tests. */
 const FAR_FUTURE = 4_102_444_800_000;

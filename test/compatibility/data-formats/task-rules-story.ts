@@ -1,8 +1,8 @@
 /** The part of the application's story with the rules of tasks, deletes and retries of version 11. */
-import type { QuorateClient } from '../../../src/client/index.js';
-import { defineHandlers } from '../../../src/worker/index.js';
-import { waitUntil } from '../../support/wait.js';
-import { remember, VALUES_TASK } from './exact-values.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { defineHandlers } from '../../../src/worker/index.ts';
+import { waitUntil } from '../../support/wait.ts';
+import { remember, VALUES_TASK } from './exact-values.ts';
 
 export const taskRuleHandlers = defineHandlers({
   remember,

@@ -2,13 +2,13 @@
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { startAgent } from '../../../src/agent/index.js';
-import { DEFAULTABLE_OPTIONS } from '../../../src/model/queue.js';
-import { writeChecksummed } from '../../../storage/checksummed-file.js';
-import { cli, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { containing } from '../../support/pattern.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { DEFAULTABLE_OPTIONS } from '../../../src/model/queue.ts';
+import { writeChecksummed } from '../../../storage/checksummed-file.ts';
+import { cli, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
 
 const FIXTURE = join(packageRoot(), 'test/fixtures/0.11.0');
 const BACKUP = join(FIXTURE, 'backup');

@@ -13,12 +13,12 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
-import { startAgent } from '../../../src/agent/index.js';
-import type { Handlers } from '../../../src/index.js';
-import { STACK_PAGES } from '../../support/doc-pages.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import { freePorts } from '../../support/processes.js';
-import { NEST_TSC, type Project, TSC, until } from './project.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import type { Handlers } from '../../../src/index.ts';
+import { STACK_PAGES } from '../../support/doc-pages.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import { freePorts } from '../../support/processes.ts';
+import { NEST_TSC, type Project, TSC, until } from './project.ts';
 
 const [PORT] = await freePorts(1);
 const POSTGRES = process.env['POSTGRES_BIN'] ?? '/usr/lib/postgresql/15/bin';

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.js';
-import { outwaitRepeats } from '../../support/e2e/cluster.js';
-import { type Project, until } from './project.js';
+import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.ts';
+import { outwaitRepeats } from '../../support/e2e/cluster.ts';
+import { type Project, until } from './project.ts';
 
 /** Starts a worker in a process group of its own, as a terminal does, and gives it a task. */
 async function startTask({ run, cluster, outside }: Project, command: string) {

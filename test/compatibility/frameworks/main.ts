@@ -11,14 +11,14 @@ import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } fr
 import { delimiter, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { promisify } from 'node:util';
-import { Worker } from '../../../src/index.js';
-import type { ResponseOf } from '../../../src/protocol/http.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { fetchWith } from '../../support/e2e/http.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { linkPackage } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { temporary } from '../../support/processes.js';
+import { Worker } from '../../../src/index.ts';
+import type { ResponseOf } from '../../../src/protocol/http.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { fetchWith } from '../../support/e2e/http.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { linkPackage } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { temporary } from '../../support/processes.ts';
 import {
   checkNestGuide,
   checkNextGuide,
@@ -26,10 +26,10 @@ import {
   checkServerGuide,
   checkServerlessGuide,
   checkWebhookGuide,
-} from './guides.js';
-import { checkNodemon, checkNpmStart, checkTsxThreads } from './launchers.js';
-import { NEST_TSC, TSC, TSC_5 } from './project.js';
-import { checkNextDev, checkNextStandalone, checkPm2 } from './reloads.js';
+} from './guides.ts';
+import { checkNodemon, checkNpmStart, checkTsxThreads } from './launchers.ts';
+import { NEST_TSC, TSC, TSC_5 } from './project.ts';
+import { checkNextDev, checkNextStandalone, checkPm2 } from './reloads.ts';
 
 const ROOT = packageRoot();
 const TOOLS = join(ROOT, 'test/compatibility/frameworks/tools');

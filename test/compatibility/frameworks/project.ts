@@ -1,6 +1,6 @@
 import type { PromiseWithChild } from 'node:child_process';
-import type { LocalCluster } from '../../support/local-cluster.js';
-import { createWait } from '../../support/wait.js';
+import type { LocalCluster } from '../../support/local-cluster.ts';
+import { createWait } from '../../support/wait.ts';
 
 /** An application that has installed the packed file. */
 export interface Project {

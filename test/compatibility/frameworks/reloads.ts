@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { startAgent } from '../../../src/agent/index.js';
-import { freePorts } from '../../support/processes.js';
-import { type Project, until } from './project.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { freePorts } from '../../support/processes.ts';
+import { type Project, until } from './project.ts';
 
 /** Runs a server that reads PORT, while `use` sends it requests. */
 async function withServer(

@@ -1,6 +1,6 @@
 /** An application that embeds the agent of its machine. Its parent calls its client by messages. */
 import { join } from 'node:path';
-import handlers from './all-handlers.js';
+import handlers from './all-handlers.ts';
 
 export interface Call {
   readonly id: number;

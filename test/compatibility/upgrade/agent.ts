@@ -2,16 +2,16 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { on, once } from 'node:events';
 import { join } from 'node:path';
-import type { QuorateClient } from '../../../src/client/index.js';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import type { Call } from './agent-app.js';
-import { Machine, type Release, readReleaseNumber, toOtherRelease } from './machine.js';
-import { readSagaFile, SagaWorkload } from './saga-workload.js';
-import { readValueFile, ValueWorkload } from './value-workload.js';
-import { Workload } from './workload.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import type { Call } from './agent-app.ts';
+import { Machine, type Release, readReleaseNumber, toOtherRelease } from './machine.ts';
+import { readSagaFile, SagaWorkload } from './saga-workload.ts';
+import { readValueFile, ValueWorkload } from './value-workload.ts';
+import { Workload } from './workload.ts';
 
 t.setTimeout(0);
 

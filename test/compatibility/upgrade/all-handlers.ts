@@ -1,5 +1,5 @@
-import handlers from './handlers.js';
-import sagaHandlers from './saga-handlers.js';
-import valueHandlers from './value-handlers.js';
+import handlers from './handlers.ts';
+import sagaHandlers from './saga-handlers.ts';
+import valueHandlers from './value-handlers.ts';
 
 export default { ...handlers, ...sagaHandlers, ...valueHandlers };

@@ -1,8 +1,8 @@
 /** The application whose services must keep serving throughout the upgrade. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { MANAGERS_VARIABLE } from '../../../src/model/services/managers-variable.js';
-import { IMAGE } from '../../support/containers/private-engine.js';
+import { MANAGERS_VARIABLE } from '../../../src/model/services/managers-variable.ts';
+import { IMAGE } from '../../support/containers/private-engine.ts';
 
 const SERVER = join(import.meta.dirname, 'server.js');
 // The image has no Node.js.

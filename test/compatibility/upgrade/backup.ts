@@ -1,11 +1,11 @@
 /** A backup that the previous release has made is restored by this build. */
 import { join } from 'node:path';
-import { quorate } from '../../chaos/upgrade.js';
-import { startCli, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { Machine } from './machine.js';
-import { checkTasks, startCopy } from './restored-copy.js';
+import { quorate } from '../../chaos/upgrade.ts';
+import { startCli, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { Machine } from './machine.ts';
+import { checkTasks, startCopy } from './restored-copy.ts';
 
 t.setTimeout(0);
 

@@ -1,5 +1,5 @@
-import { type ListParts, REPLICATION } from '../../runner/checks/part.js';
-import { DOCKER, MACHINES } from '../../runner/checks/tools.js';
+import { type ListParts, REPLICATION } from '../../runner/checks/part.ts';
+import { DOCKER, MACHINES } from '../../runner/checks/tools.ts';
 
 export const listParts: ListParts = () => [
   {

@@ -24,24 +24,24 @@
  * - `quorate verify` finds the managers consistent after each restart.
  */
 import { join } from 'node:path';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import { skipWithout } from '../../support/backups/stores.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { NO_HTTPS } from '../../support/e2e/https.js';
-import { startTraefik } from '../../support/e2e/traefik.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { describeApplication } from './application.js';
-import { ContainerWatch } from './containers.js';
-import { type Deployment, MANAGERS, startDeployment } from './deployment.js';
-import { LastingFeatures } from './lasting-features.js';
-import { type Release, readReleaseNumber } from './machine.js';
-import { checkTasks, startCopy } from './restored-copy.js';
-import type { Stage } from './stage.js';
-import { Submitter } from './submitter.js';
-import { readValueFile, ValueWorkload } from './value-workload.js';
-import { repeat, Workload } from './workload.js';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import { skipWithout } from '../../support/backups/stores.ts';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { NO_HTTPS } from '../../support/e2e/https.ts';
+import { startTraefik } from '../../support/e2e/traefik.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { describeApplication } from './application.ts';
+import { ContainerWatch } from './containers.ts';
+import { type Deployment, MANAGERS, startDeployment } from './deployment.ts';
+import { LastingFeatures } from './lasting-features.ts';
+import { type Release, readReleaseNumber } from './machine.ts';
+import { checkTasks, startCopy } from './restored-copy.ts';
+import type { Stage } from './stage.ts';
+import { Submitter } from './submitter.ts';
+import { readValueFile, ValueWorkload } from './value-workload.ts';
+import { repeat, Workload } from './workload.ts';
 
 t.setTimeout(0);
 

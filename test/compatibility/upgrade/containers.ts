@@ -1,8 +1,8 @@
 /** Checks that an upgrade leaves the containers of services, and their logs, as they are. */
 
-import type { Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import type { Deployment } from './deployment.js';
+import type { Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import type { Deployment } from './deployment.ts';
 
 /** The only service that the test updates on purpose. */
 const UPDATED = 'shop.web';

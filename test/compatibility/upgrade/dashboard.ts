@@ -1,8 +1,8 @@
 /** A new follower serves its dashboard while the leader still runs the previous release. */
-import { openBrowser, openPage } from '../../e2e/browser/browser.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { startMixedCluster } from './mixed-cluster.js';
+import { openBrowser, openPage } from '../../e2e/browser/browser.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { startMixedCluster } from './mixed-cluster.ts';
 
 t.setTimeout(0);
 

@@ -1,15 +1,15 @@
 import { writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import type * as Sdk from '../../../src/client/index.js';
-import { quorate } from '../../chaos/upgrade.js';
-import { NetworkNode } from '../../support/containers/network-node.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { addImage, writeApiCertificate } from '../../support/e2e/https.js';
-import type { Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { BUILDS, importSdk, Machine, type Release, toMain } from './machine.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import type * as Sdk from '../../../src/client/index.ts';
+import { quorate } from '../../chaos/upgrade.ts';
+import { NetworkNode } from '../../support/containers/network-node.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { addImage, writeApiCertificate } from '../../support/e2e/https.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { BUILDS, importSdk, Machine, type Release, toMain } from './machine.ts';
 
 export const MANAGERS = [1, 2, 3];
 const SLOTS = 20;

@@ -2,9 +2,9 @@
 import { appendFileSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import type { Effect } from './ledger.js';
-import type { Release } from './machine.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import type { Effect } from './ledger.ts';
+import type { Release } from './machine.ts';
 
 const release = readFileSync(join(import.meta.dirname, 'release'), 'utf8') as Release;
 const SHARED = join(import.meta.dirname, '..');

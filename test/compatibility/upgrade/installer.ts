@@ -5,10 +5,10 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Bed, runInBed } from '../../e2e/installer/bed.js';
-import { type Entry, writeClusterFile } from '../../e2e/installer/package.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
+import { type Bed, runInBed } from '../../e2e/installer/bed.ts';
+import { type Entry, writeClusterFile } from '../../e2e/installer/package.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
 import {
   BUILDS,
   importSdk,
@@ -16,10 +16,10 @@ import {
   readReleaseNumber,
   toMain,
   toOtherRelease,
-} from './machine.js';
-import { SagaWorkload } from './saga-workload.js';
-import { ValueWorkload } from './value-workload.js';
-import { repeat } from './workload.js';
+} from './machine.ts';
+import { SagaWorkload } from './saga-workload.ts';
+import { ValueWorkload } from './value-workload.ts';
+import { repeat } from './workload.ts';
 
 /** The release of the command on the user's computer, and the release that the command installs. */
 const CHANGES = [
@@ -41,8 +41,8 @@ echo '{ "type": "module" }' > /srv/shop/package.json
 ${copyModule('saga-handlers.js')}
 ${copyModule('value-handlers.js')}
 cat > /srv/shop/handlers.js <<'END'
-import sagaHandlers from './saga-handlers.js';
-import valueHandlers from './value-handlers.js';
+import sagaHandlers from './saga-handlers.ts';
+import valueHandlers from './value-handlers.ts';
 export default { ...sagaHandlers, ...valueHandlers };
 END
 `;

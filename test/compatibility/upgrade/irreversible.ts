@@ -2,8 +2,8 @@
  * A step that one release has made irreversible must not be undone by the other release. The handler
  * `parcel` charges, ships irreversibly, insures, and fails once it gets a signal.
  */
-import type { Test } from '../../support/exact-tap.js';
-import { pinTo, type SagaWorkload } from './saga-workload.js';
+import type { Test } from '../../support/exact-tap.ts';
+import { pinTo, type SagaWorkload } from './saga-workload.ts';
 
 /** Returns the id of a parcel that this node has shipped, and that waits for its signal. */
 export async function shipParcel(sagas: SagaWorkload, node: string): Promise<string> {

@@ -1,10 +1,10 @@
 /** A manager with an empty disk replays the leader's log from its beginning, whoever has written it. */
-import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
-import { CLI, cli, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { waitFor } from '../../support/wait.js';
-import { BUILDS, toMain } from './machine.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.ts';
+import { CLI, cli, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { waitFor } from '../../support/wait.ts';
+import { BUILDS, toMain } from './machine.ts';
 
 t.setTimeout(0);
 

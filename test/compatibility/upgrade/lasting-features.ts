@@ -4,13 +4,13 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { QuorateClient } from '../../../src/client/index.js';
-import { startStore } from '../../support/backups/stores.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import type { Test } from '../../support/exact-tap.js';
-import type { Deployment } from './deployment.js';
-import { getOutcome, type Stage } from './stage.js';
-import { poll } from './workload.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { startStore } from '../../support/backups/stores.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import type { Deployment } from './deployment.ts';
+import { getOutcome, type Stage } from './stage.ts';
+import { poll } from './workload.ts';
 
 const onNode = (id: string) => [{ label: 'node.id', operator: 'in' as const, values: [id] }];
 const ON_W1 = onNode('w1');

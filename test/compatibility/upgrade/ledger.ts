@@ -2,8 +2,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { TaskView } from '../../../src/client/index.js';
-import type { Release } from './machine.js';
+import type { TaskView } from '../../../src/client/index.ts';
+import type { Release } from './machine.ts';
 
 /** One line of the ledger: a handler or the body of a step has run. */
 export interface Effect {

@@ -1,7 +1,7 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import type * as Sdk from '../../../src/client/index.js';
-import { packageRoot } from '../../support/package-root.js';
+import type * as Sdk from '../../../src/client/index.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 export type Release = 'old' | 'new';
 

@@ -1,11 +1,11 @@
 /** Three managers and any workers, each of which can change its release. All begin with the old one. */
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { quorate } from '../../chaos/upgrade.js';
-import type { Test } from '../../support/exact-tap.js';
-import { LocalCluster, type LocalClusterOptions } from '../../support/local-cluster.js';
-import { waitFor } from '../../support/wait.js';
-import { Machine, type Release } from './machine.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { quorate } from '../../chaos/upgrade.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { LocalCluster, type LocalClusterOptions } from '../../support/local-cluster.ts';
+import { waitFor } from '../../support/wait.ts';
+import { Machine, type Release } from './machine.ts';
 
 export const MANAGERS = [1, 2, 3];
 

@@ -2,11 +2,11 @@
  * Uses what this release stores differently. Until the upgrade is finished, each use must be refused
  * or must follow the old rule, so that managers of the previous release reach the same state.
  */
-import type { QuorateClient } from '../../../src/client/index.js';
-import type { Test } from '../../support/exact-tap.js';
-import { pinTo } from './saga-workload.js';
-import { getOutcome } from './stage.js';
-import { poll } from './workload.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { pinTo } from './saga-workload.ts';
+import { getOutcome } from './stage.ts';
+import { poll } from './workload.ts';
 
 /** A leader and a worker of this build. */
 interface Scene {

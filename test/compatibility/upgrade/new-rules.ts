@@ -3,13 +3,13 @@
  * rules under which it began. One worker of each release runs throughout, and drains move the tasks
  * between the two. So the new worker still has its kept runs when their tasks come back.
  */
-import { QuorateClient } from '../../../src/client/index.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { type Release, toOtherRelease } from './machine.js';
-import { MANAGERS, startMixedCluster } from './mixed-cluster.js';
-import { useNewFeatures } from './new-features.js';
-import { readValueFile, ValueWorkload } from './value-workload.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { type Release, toOtherRelease } from './machine.ts';
+import { MANAGERS, startMixedCluster } from './mixed-cluster.ts';
+import { useNewFeatures } from './new-features.ts';
+import { readValueFile, ValueWorkload } from './value-workload.ts';
 
 t.setTimeout(0);
 

@@ -2,12 +2,12 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient, type TaskView } from '../../../src/client/index.js';
-import { NO_RESULT } from '../../../src/model/task.js';
-import { CLI, startCli, temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient, type TaskView } from '../../../src/client/index.ts';
+import { NO_RESULT } from '../../../src/model/task.ts';
+import { CLI, startCli, temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 /** Starts an independent copy with one manager. The test's teardown stops the copy. */
 export async function startCopy(t: Test, file: string, ...flags: string[]) {

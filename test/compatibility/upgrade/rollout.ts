@@ -7,13 +7,13 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { UPDATE_ROWS } from '../../../src/model/options/service.js';
-import { cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { BUILDS, toMain } from './machine.js';
-import { repeat } from './workload.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { UPDATE_ROWS } from '../../../src/model/options/service.ts';
+import { cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { BUILDS, toMain } from './machine.ts';
+import { repeat } from './workload.ts';
 
 t.setTimeout(0);
 

@@ -2,7 +2,7 @@
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
 
 /** One line of the file `saga-effects`: the body of a step or an `undo` has run. */
 export interface SagaEffect {

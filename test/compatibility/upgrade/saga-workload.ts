@@ -2,11 +2,11 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { QuorateClient, TaskView } from '../../../src/client/index.js';
-import type { Test } from '../../support/exact-tap.js';
-import { createWait } from '../../support/wait.js';
-import { type Release, readReleaseNumber, toOtherRelease } from './machine.js';
-import type { SagaEffect, Trip } from './saga-handlers.js';
+import type { QuorateClient, TaskView } from '../../../src/client/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { createWait } from '../../support/wait.ts';
+import { type Release, readReleaseNumber, toOtherRelease } from './machine.ts';
+import type { SagaEffect, Trip } from './saga-handlers.ts';
 
 /** A task's queue has the name of its handler. */
 export const SAGA_QUEUE = 'trip';

@@ -2,13 +2,13 @@
  * Three managers go up, back, up again and through `upgrade finish`, while sagas keep coming. The two
  * workers run different releases, and swap them after each of those changes.
  */
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { failParcel, shipParcel } from './irreversible.js';
-import { importSdk, type Release, toOtherRelease } from './machine.js';
-import { MANAGERS, startMixedCluster } from './mixed-cluster.js';
-import { readSagaFile, SagaWorkload } from './saga-workload.js';
-import { repeat } from './workload.js';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { failParcel, shipParcel } from './irreversible.ts';
+import { importSdk, type Release, toOtherRelease } from './machine.ts';
+import { MANAGERS, startMixedCluster } from './mixed-cluster.ts';
+import { readSagaFile, SagaWorkload } from './saga-workload.ts';
+import { repeat } from './workload.ts';
 
 t.setTimeout(0);
 

@@ -1,17 +1,17 @@
 /** A user who stops everything may skip releases. Here 0.12.0 goes straight to this build. */
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { CLI, cli, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { CLI, cli, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 import {
   checkMachineStory,
   playMachineStory,
   writeHandlers,
-} from '../data-formats/machine-story.js';
-import { NODES, startMachines } from '../data-formats/machines.js';
-import { getBuild, toMain } from './machine.js';
+} from '../data-formats/machine-story.ts';
+import { NODES, startMachines } from '../data-formats/machines.ts';
+import { getBuild, toMain } from './machine.ts';
 
 t.setTimeout(0);
 

@@ -1,5 +1,5 @@
-import type { QuorateError } from '../../../src/protocol/errors.js';
-import type { Release } from './machine.js';
+import type { QuorateError } from '../../../src/protocol/errors.ts';
+import type { Release } from './machine.ts';
 
 /** A point of the upgrade at which all managers run the same release. */
 export interface Stage {

@@ -1,16 +1,16 @@
 /** A channel keeps its open problem through an upgrade, a rollback and a second upgrade. */
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import type { AlertCode } from '../../../src/model/alert-kinds.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { quorate } from '../../chaos/upgrade.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { waitFor } from '../../support/wait.js';
-import { Machine, type Release, readReleaseNumber } from './machine.js';
-import type { Trip } from './saga-handlers.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import type { AlertCode } from '../../../src/model/alert-kinds.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { quorate } from '../../chaos/upgrade.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { waitFor } from '../../support/wait.ts';
+import { Machine, type Release, readReleaseNumber } from './machine.ts';
+import type { Trip } from './saga-handlers.ts';
 
 t.setTimeout(0);
 

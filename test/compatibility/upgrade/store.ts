@@ -4,13 +4,13 @@
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { LocalManager } from '../../../src/cli/lib/processes/children.js';
-import { quorate } from '../../chaos/upgrade.js';
-import { skipWithout, startStore } from '../../support/backups/stores.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { Machine } from './machine.js';
+import type { LocalManager } from '../../../src/cli/lib/processes/children.ts';
+import { quorate } from '../../chaos/upgrade.ts';
+import { skipWithout, startStore } from '../../support/backups/stores.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { Machine } from './machine.ts';
 
 t.setTimeout(0);
 

@@ -2,14 +2,14 @@
  * A client of this build that submits one task after the other, and therefore uses a submit socket.
  * The client lives through every change of release.
  */
-import { QuorateClient } from '../../../src/client/index.js';
-import { SubmitTransport } from '../../../src/client/transport/submit-socket.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import type { Test } from '../../support/exact-tap.js';
-import type { LocalCluster } from '../../support/local-cluster.js';
-import { waitFor } from '../../support/wait.js';
-import type { Ledger } from './ledger.js';
-import { repeat } from './workload.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { SubmitTransport } from '../../../src/client/transport/submit-socket.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import type { LocalCluster } from '../../support/local-cluster.ts';
+import { waitFor } from '../../support/wait.ts';
+import type { Ledger } from './ledger.ts';
+import { repeat } from './workload.ts';
 
 const HOUR_MS = 3_600_000;
 

@@ -3,12 +3,12 @@
  * to run the result, beside a manager of this build and with a worker that has never been restarted.
  */
 import { join } from 'node:path';
-import type { LocalManager } from '../../../src/cli/lib/processes/children.js';
-import { CLI, cli, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { waitFor } from '../../support/wait.js';
-import { Machine } from './machine.js';
+import type { LocalManager } from '../../../src/cli/lib/processes/children.ts';
+import { CLI, cli, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { waitFor } from '../../support/wait.ts';
+import { Machine } from './machine.ts';
 
 t.setTimeout(0);
 

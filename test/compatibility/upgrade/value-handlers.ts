@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
 
 /** One line of the file `value-effects`: the body of a step has run. */
 export interface ValueEffect {

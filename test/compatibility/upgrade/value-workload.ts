@@ -4,11 +4,11 @@
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { QuorateClient } from '../../../src/client/index.js';
-import type { Test } from '../../support/exact-tap.js';
-import { type Release, readReleaseNumber } from './machine.js';
-import type { ValueEffect } from './value-handlers.js';
-import { poll } from './workload.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { type Release, readReleaseNumber } from './machine.ts';
+import type { ValueEffect } from './value-handlers.ts';
+import { poll } from './workload.ts';
 
 /** A task has exact values only if it has begun on a new worker after the upgrade was finished. */
 const FORMS = {

@@ -1,12 +1,12 @@
 /** The tasks that run through an upgrade, on a cluster or on an embedded agent. */
 import { randomBytes } from 'node:crypto';
-import type { QuorateClient } from '../../../src/client/index.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import type { Test } from '../../support/exact-tap.js';
-import { createWait } from '../../support/wait.js';
-import { Ledger } from './ledger.js';
-import type { Release } from './machine.js';
-import { SAGA_QUEUE } from './saga-workload.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { createWait } from '../../support/wait.ts';
+import { Ledger } from './ledger.ts';
+import type { Release } from './machine.ts';
+import { SAGA_QUEUE } from './saga-workload.ts';
 
 /** By queue. Periods above a minute are quotas. */
 const RATE_LIMITS = {

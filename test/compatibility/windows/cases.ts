@@ -14,12 +14,12 @@ import { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient, Worker } from 'quorate-cluster';
 import { startAgent } from 'quorate-cluster/agent';
 import { createTestCluster } from 'quorate-cluster/testing';
-import { freePort, MAIN } from '../../../src/cli/lib/processes/children.js';
-import { openDirectory } from '../../../storage/directory.js';
-import { replaceFileSync } from '../../../storage/files.js';
-import { PositionFile } from '../../../storage/position-file.js';
-import { lockFolder } from '../../../system/folder-lock.js';
-import handlers from './handlers.js';
+import { freePort, MAIN } from '../../../src/cli/lib/processes/children.ts';
+import { openDirectory } from '../../../storage/directory.ts';
+import { replaceFileSync } from '../../../storage/files.ts';
+import { PositionFile } from '../../../storage/position-file.ts';
+import { lockFolder } from '../../../system/folder-lock.ts';
+import handlers from './handlers.ts';
 
 assert.equal(process.platform, 'win32');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');

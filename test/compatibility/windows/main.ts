@@ -3,8 +3,8 @@ import { spawnSync } from 'node:child_process';
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { fetchNode } from '../../support/fetch-node.js';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { fetchNode } from '../../support/fetch-node.ts';
 
 /** The timeout only catches hangs. */
 const TIMEOUT_MS = 900_000;

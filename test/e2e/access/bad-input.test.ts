@@ -5,21 +5,21 @@
 import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import type { ManagerOptions } from '../../../src/manager/options.js';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import type { ClusterView } from '../../../src/protocol/schemas/cluster.js';
-import type { NodeView } from '../../../src/protocol/schemas/nodes.js';
-import type { SubmitResult, TaskView } from '../../../src/protocol/schemas/tasks.js';
+import type { RunningManager } from '../../../src/manager/manager.ts';
+import type { ManagerOptions } from '../../../src/manager/options.ts';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import type { ClusterView } from '../../../src/protocol/schemas/cluster.ts';
+import type { NodeView } from '../../../src/protocol/schemas/nodes.ts';
+import type { SubmitResult, TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import type {
   AssignmentUpdate,
   RegisterResponse,
   ReportsResponse,
-} from '../../../src/protocol/schemas/workers.js';
-import { type Clock, systemClock } from '../../../src/shared/clock.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { InProcessCluster, startManager } from '../../support/manager/in-process-cluster.js';
-import { waitUntil } from '../../support/wait.js';
+} from '../../../src/protocol/schemas/workers.ts';
+import { type Clock, systemClock } from '../../../src/shared/clock.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { InProcessCluster, startManager } from '../../support/manager/in-process-cluster.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 
@@ -485,7 +485,7 @@ t.test('unknown callers on the peer port', async (t) => {
       socket.write(bytes);
     });
 
-  const { encodeFrameHeader, PREAMBLE } = await import('../../../src/manager/peers/frames.js');
+  const { encodeFrameHeader, PREAMBLE } = await import('../../../src/manager/peers/frames.ts');
   /** The first bytes that another manager would send, with these fields replaced. */
   const hello = (fields: object): Buffer => {
     const payload = Buffer.from(

@@ -9,26 +9,26 @@ import type { ClientRequest, IncomingMessage } from 'node:http';
 import { Agent, request } from 'node:https';
 import type { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { QuorateClient } from '../../../src/client/index.js';
-import { formatForwardedCaller } from '../../../src/manager/api/access/client-certificate.js';
-import { issueCertificate, keyFingerprint } from '../../../src/manager/keys/certificates.js';
-import { readKeyring } from '../../../src/manager/keys/keyring.js';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import { ANONYMOUS } from '../../../src/manager/shared/roles.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { formatForwardedCaller } from '../../../src/manager/api/access/client-certificate.ts';
+import { issueCertificate, keyFingerprint } from '../../../src/manager/keys/certificates.ts';
+import { readKeyring } from '../../../src/manager/keys/keyring.ts';
+import type { RunningManager } from '../../../src/manager/manager.ts';
+import { ANONYMOUS } from '../../../src/manager/shared/roles.ts';
 import {
   type CertificateAuthority,
   ROLES,
   type Role,
-} from '../../../src/model/access/credentials.js';
-import type { ErrorCode } from '../../../src/protocol/errors.js';
-import { type RouteName, routes } from '../../../src/protocol/routes.js';
-import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import t from '../../support/exact-tap.js';
-import { startTlsCluster } from '../../support/manager/in-process-cluster.js';
-import { ALLOWED_ROLES, WORK } from '../../support/manager/route-roles.js';
-import { waitUntil } from '../../support/wait.js';
+} from '../../../src/model/access/credentials.ts';
+import type { ErrorCode } from '../../../src/protocol/errors.ts';
+import { type RouteName, routes } from '../../../src/protocol/routes.ts';
+import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import t from '../../support/exact-tap.ts';
+import { startTlsCluster } from '../../support/manager/in-process-cluster.ts';
+import { ALLOWED_ROLES, WORK } from '../../support/manager/route-roles.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 t.setTimeout(400_000);
 

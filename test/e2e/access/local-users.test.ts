@@ -1,15 +1,15 @@
 /** What another user of the machine gets from managers without tokens. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { PREAMBLE } from '../../../src/manager/peers/frames.js';
-import { encodeJson } from '../../../src/manager/peers/handshake.js';
-import { SUBMIT_SOCKET_PATH } from '../../../src/protocol/submit-socket.js';
-import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.js';
-import { isLinux } from '../../../system/platform.js';
-import t from '../../support/exact-tap.js';
-import { InProcessCluster, tasks } from '../../support/manager/in-process-cluster.js';
-import { frame } from '../../support/manager/process-helpers.js';
-import { waitUntil } from '../../support/wait.js';
+import { PREAMBLE } from '../../../src/manager/peers/frames.ts';
+import { encodeJson } from '../../../src/manager/peers/handshake.ts';
+import { SUBMIT_SOCKET_PATH } from '../../../src/protocol/submit-socket.ts';
+import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.ts';
+import { isLinux } from '../../../system/platform.ts';
+import t from '../../support/exact-tap.ts';
+import { InProcessCluster, tasks } from '../../support/manager/in-process-cluster.ts';
+import { frame } from '../../support/manager/process-helpers.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

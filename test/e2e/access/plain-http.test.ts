@@ -5,13 +5,13 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { QuorateClient } from '../../../src/client/index.js';
-import { withSystemCa } from '../../../src/protocol/token.js';
-import { cli } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { packageRoot } from '../../support/package-root.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { withSystemCa } from '../../../src/protocol/token.ts';
+import { cli } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
 
 t.setTimeout(300_000);
 

@@ -7,10 +7,10 @@
  */
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(400_000);
 

@@ -2,8 +2,8 @@
 import { once } from 'node:events';
 import { existsSync, writeFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { startAgent } from '../../../src/agent/index.js';
-import { defineHandlers } from '../../../src/worker/index.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { defineHandlers } from '../../../src/worker/index.ts';
 
 let blocks = 0;
 const handlers = defineHandlers({

@@ -2,13 +2,13 @@
 import { randomBytes } from 'node:crypto';
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { startAgent } from '../../../src/agent/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { defineHandlers } from '../../../src/worker/index.js';
-import t from '../../support/exact-tap.js';
-import { remove, temporary } from '../../support/processes.js';
-import { flip } from '../../support/storage/bit-rot.js';
-import { compact, listPayloadTables } from '../../support/storage/payload-tables.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { defineHandlers } from '../../../src/worker/index.ts';
+import t from '../../support/exact-tap.ts';
+import { remove, temporary } from '../../support/processes.ts';
+import { flip } from '../../support/storage/bit-rot.ts';
+import { compact, listPayloadTables } from '../../support/storage/payload-tables.ts';
 
 t.setTimeout(300_000);
 

@@ -19,15 +19,15 @@ import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
-import type { AgentOptions, startAgent } from '../../../src/agent/index.js';
-import { StoredFlags } from '../../../src/agent/stored-flags.js';
-import { QuorateClient } from '../../../src/index.js';
-import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import type { AgentOptions, startAgent } from '../../../src/agent/index.ts';
+import { StoredFlags } from '../../../src/agent/stored-flags.ts';
+import { QuorateClient } from '../../../src/index.ts';
+import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

@@ -1,16 +1,16 @@
 /** The manager of an agent keeps running when handlers crash and when tokens are revoked. */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
-import { startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient } from '../../../src/index.js';
-import { parseToken } from '../../../src/protocol/token.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { tryReadFile } from '../../../src/shared/try-read.js';
-import { Terminal } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { type AgentAccess, readAccess } from '../../../src/agent/files.ts';
+import { startAgent } from '../../../src/agent/index.ts';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient } from '../../../src/index.ts';
+import { parseToken } from '../../../src/protocol/token.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { tryReadFile } from '../../../src/shared/try-read.ts';
+import { Terminal } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

@@ -10,17 +10,17 @@ import {
   symlinkSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
-import { type AgentOptions, startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { defineHandlers } from '../../../src/worker/index.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
-import type { Commands } from './joining-app.js';
+import { type AgentAccess, readAccess } from '../../../src/agent/files.ts';
+import { type AgentOptions, startAgent } from '../../../src/agent/index.ts';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient } from '../../../src/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { defineHandlers } from '../../../src/worker/index.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
+import type { Commands } from './joining-app.ts';
 
 t.setTimeout(600_000);
 

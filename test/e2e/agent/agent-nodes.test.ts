@@ -1,12 +1,12 @@
 /** A worker on the machine of an agent, where both choose the host name for their node. */
 import { join } from 'node:path';
-import { startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient, Worker } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { getDefaultNodeId } from '../../../src/worker/identity.js';
-import { Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient, Worker } from '../../../src/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { getDefaultNodeId } from '../../../src/worker/identity.ts';
+import { Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(300_000);
 

@@ -11,11 +11,11 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { readIntent } from '../../../src/manager/bootstrap/enter-cluster.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { readIntent } from '../../../src/manager/bootstrap/enter-cluster.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.setTimeout(600_000);
 

@@ -11,20 +11,20 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
-import { type AgentOptions, startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { getSocketPath } from '../../../src/client/transport/unix-socket.js';
-import { QuorateClient, type TaskRequest, Worker } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { sdkContract } from '../../support/sdk/contract.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { type AgentAccess, readAccess } from '../../../src/agent/files.ts';
+import { type AgentOptions, startAgent } from '../../../src/agent/index.ts';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { getSocketPath } from '../../../src/client/transport/unix-socket.ts';
+import { QuorateClient, type TaskRequest, Worker } from '../../../src/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { sdkContract } from '../../support/sdk/contract.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

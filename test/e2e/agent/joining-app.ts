@@ -4,8 +4,8 @@
  */
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { startAgent } from '../../../src/agent/index.js';
-import { defineHandlers } from '../../../src/worker/index.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { defineHandlers } from '../../../src/worker/index.ts';
 
 const handlers = defineHandlers({
   echo: (input: unknown) => input,

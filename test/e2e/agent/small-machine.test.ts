@@ -2,11 +2,11 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
 
 t.setTimeout(300_000);
 

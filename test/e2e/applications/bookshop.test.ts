@@ -6,10 +6,10 @@
 import { execFile } from 'node:child_process';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { needsPackages, PYTHON } from '../../support/python.js';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { needsPackages, PYTHON } from '../../support/python.ts';
 
 t.setTimeout(0);
 const NEEDS = needsPackages('django.tasks');

@@ -5,15 +5,15 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import { must } from '../../../src/model/util/invariant.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { install, MISSING_PROGRAM, ROOT, SHOP_PATH } from './shop.js';
+import { must } from '../../../src/model/util/invariant.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { install, MISSING_PROGRAM, ROOT, SHOP_PATH } from './shop.ts';
 
 t.setTimeout(0);
 

@@ -10,7 +10,7 @@
 
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { copyExample, JOURNAL } from './shop-releases.js';
+import { copyExample, JOURNAL } from './shop-releases.ts';
 
 export const SLOW_ORDER = 'slow';
 

@@ -9,12 +9,12 @@
 
 import { chmodSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { type CliCall, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
-import { type Change, NOTES, SLOW_ORDER, writeRelease } from './day-releases.js';
+import { rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { type CliCall, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
+import { type Change, NOTES, SLOW_ORDER, writeRelease } from './day-releases.ts';
 import {
   CANNOT_RUN_PROGRAMS,
   install,
@@ -22,8 +22,8 @@ import {
   SHOP_PATH,
   startCustomers,
   writeSecrets,
-} from './shop.js';
-import { createJournal, readJournal } from './shop-releases.js';
+} from './shop.ts';
+import { createJournal, readJournal } from './shop-releases.ts';
 
 t.setTimeout(0);
 

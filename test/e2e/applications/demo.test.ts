@@ -1,9 +1,9 @@
 /** Runs `quorate dev --demo`, kills its leader, and starts it again on the same data. */
-import { QuorateClient } from '../../../src/client/index.js';
-import { isAlive, startCli, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { waitUntilFilled } from '../browser/filled.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { isAlive, startCli, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { waitUntilFilled } from '../browser/filled.ts';
 
 t.test(
   'dev --demo: work continues after a failover and a restart, and no process is left',

@@ -3,9 +3,9 @@
  * with one application. deployments.long.ts adds a database, a proxy and a failover.
  */
 
-import { startCli, TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { startCli, TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

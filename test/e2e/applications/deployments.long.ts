@@ -7,10 +7,10 @@
 import { chmodSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { type CliResult, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { type CliResult, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 import {
   CANNOT_RUN_PROGRAMS,
   install,
@@ -19,7 +19,7 @@ import {
   SHOP_PATH,
   startCustomers,
   writeSecrets,
-} from './shop.js';
+} from './shop.ts';
 import {
   CRASH_TRIGGER,
   createJournal,
@@ -28,7 +28,7 @@ import {
   readRecipe,
   toSickFile,
   writeRelease,
-} from './shop-releases.js';
+} from './shop-releases.ts';
 
 t.setTimeout(0);
 

@@ -5,10 +5,10 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { PrivateEngine } from '../../support/containers/private-engine.js';
-import { CLI, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { PrivateEngine } from '../../support/containers/private-engine.ts';
+import { CLI, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

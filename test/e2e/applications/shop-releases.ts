@@ -11,8 +11,8 @@
 import { chmodSync, cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import { EXAMPLE, ROOT } from './shop.js';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import { EXAMPLE, ROOT } from './shop.ts';
 
 export const JOURNAL = `${ROOT}/journal`;
 /** The long job ends when this file exists. */

@@ -7,15 +7,15 @@
 import { chmodSync, cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import type { ServiceView } from '../../../src/protocol/schemas/services.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { readCommandLines } from '../../support/e2e/traefik.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore } from '../backups/volume-setup.js';
+import type { ServiceView } from '../../../src/protocol/schemas/services.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { readCommandLines } from '../../support/e2e/traefik.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore } from '../backups/volume-setup.ts';
 import {
   EXAMPLE,
   install,
@@ -25,7 +25,7 @@ import {
   SHOP_PATH,
   startCustomers,
   writeSecrets,
-} from './shop.js';
+} from './shop.ts';
 
 t.setTimeout(0);
 

@@ -3,11 +3,11 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { copyFileSync, cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { type TestCluster, temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { type TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 
 const POSTGRES = '/usr/lib/postgresql/15/bin';
 export const EXAMPLE = join(packageRoot(), 'examples/shop');

@@ -5,16 +5,16 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { CopyObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
-import { toKey } from '../../../src/backups/layout.js';
-import { QuorateClient, type StoredBackup } from '../../../src/client/index.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { startFaultyProxy } from '../../support/backups/faulty-proxy.js';
-import { BUCKET, type StoreKind, skipWithout, startStore } from '../../support/backups/stores.js';
-import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import { toKey } from '../../../src/backups/layout.ts';
+import { QuorateClient, type StoredBackup } from '../../../src/client/index.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { startFaultyProxy } from '../../support/backups/faulty-proxy.ts';
+import { BUCKET, type StoreKind, skipWithout, startStore } from '../../support/backups/stores.ts';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 const parseLines = <Line>(text: string): Line[] =>
   text

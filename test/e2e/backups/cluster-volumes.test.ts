@@ -1,16 +1,16 @@
 /** The part of `quorate cluster apply --restore` that brings volumes back, against a real cluster. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
-import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import { LostVolumes } from '../../../src/installer/backups/volumes.js';
-import type { Machine } from '../../../src/installer/cluster-file.js';
-import type { RestoreRecord } from '../../../src/installer/plan/facts.js';
-import { fromProblem } from '../../../src/protocol/errors.js';
-import { skipWithout } from '../../support/backups/stores.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore, createNotes } from './volume-setup.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import { LostVolumes } from '../../../src/installer/backups/volumes.ts';
+import type { Machine } from '../../../src/installer/cluster-file.ts';
+import type { RestoreRecord } from '../../../src/installer/plan/facts.ts';
+import { fromProblem } from '../../../src/protocol/errors.ts';
+import { skipWithout } from '../../support/backups/stores.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore, createNotes } from './volume-setup.ts';
 
 t.setTimeout(0);
 

@@ -3,14 +3,14 @@ import { spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { toPublicKey } from '../../../src/backups/keys.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
+import { toPublicKey } from '../../../src/backups/keys.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.ts';
 
 t.setTimeout(0);
 

@@ -3,10 +3,10 @@
  * cluster that has no recovery key yet. page-commands.test.ts lists the headings that it leaves to
  * this file, and fails if any other block of those pages is not run.
  */
-import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
+import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(0);
 

@@ -1,6 +1,6 @@
-import { skipWithout } from '../../support/backups/stores.js';
-import t from '../../support/exact-tap.js';
-import { runClusterStory } from './cluster-story.js';
+import { skipWithout } from '../../support/backups/stores.ts';
+import t from '../../support/exact-tap.ts';
+import { runClusterStory } from './cluster-story.ts';
 
 t.setTimeout(0);
 t.test('a cluster with its backups in MinIO', { skip: skipWithout('minio') }, (t) =>

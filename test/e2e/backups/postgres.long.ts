@@ -6,15 +6,15 @@ import { execFile, execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { startNetworkCluster } from '../../support/containers/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.ts';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.ts';
 
 const POSTGRES = '/usr/lib/postgresql/15/bin';
 

@@ -6,14 +6,14 @@
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, stringify } from 'yaml';
-import { must } from '../../../src/model/util/invariant.js';
-import { hasTool } from '../../runner/checks/tools.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { RECIPE_CASES, type RecipeCase } from './recipe-cases.js';
-import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
+import { must } from '../../../src/model/util/invariant.ts';
+import { hasTool } from '../../runner/checks/tools.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { RECIPE_CASES, type RecipeCase } from './recipe-cases.ts';
+import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.ts';
 
 t.setTimeout(0);
 

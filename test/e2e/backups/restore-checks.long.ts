@@ -8,13 +8,13 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { dirname, join } from 'node:path';
-import { startNetworkCluster } from '../../support/containers/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore, skipWithoutTools } from './volume-setup.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.ts';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore, skipWithoutTools } from './volume-setup.ts';
 
 type Kind = 'program' | 'container';
 type Shop = Awaited<ReturnType<typeof openShop>>;

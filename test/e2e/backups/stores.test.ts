@@ -12,29 +12,29 @@ import {
   PutObjectCommand,
   PutObjectLockConfigurationCommand,
 } from '@aws-sdk/client-s3';
-import { encrypt } from '../../../src/backups/age.js';
-import { chooseBackup, describeBackup, listBackups } from '../../../src/backups/catalog.js';
-import { readBackup, readEncrypted } from '../../../src/backups/download.js';
-import { toAgeIdentity, toRecipient } from '../../../src/backups/keys.js';
-import { createBackupName, toKey } from '../../../src/backups/layout.js';
-import type { ObjectStore } from '../../../src/backups/object-store.js';
-import { probeStore } from '../../../src/backups/probe.js';
-import { prune } from '../../../src/backups/retention.js';
-import { S3Store } from '../../../src/backups/s3.js';
-import { openStore } from '../../../src/backups/store.js';
-import { PART_BYTES, uploadData, writeManifest } from '../../../src/backups/upload.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import { encrypt } from '../../../src/backups/age.ts';
+import { chooseBackup, describeBackup, listBackups } from '../../../src/backups/catalog.ts';
+import { readBackup, readEncrypted } from '../../../src/backups/download.ts';
+import { toAgeIdentity, toRecipient } from '../../../src/backups/keys.ts';
+import { createBackupName, toKey } from '../../../src/backups/layout.ts';
+import type { ObjectStore } from '../../../src/backups/object-store.ts';
+import { probeStore } from '../../../src/backups/probe.ts';
+import { prune } from '../../../src/backups/retention.ts';
+import { S3Store } from '../../../src/backups/s3.ts';
+import { openStore } from '../../../src/backups/store.ts';
+import { PART_BYTES, uploadData, writeManifest } from '../../../src/backups/upload.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
 import type {
   BackupName,
   BackupSource,
   StoreAddress,
   StoreCredentials,
-} from '../../../src/model/backups/store.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import { startFaultyProxy } from '../../support/backups/faulty-proxy.js';
-import { BUCKET, STORE_KINDS, skipWithout, startStore } from '../../support/backups/stores.js';
-import t from '../../support/exact-tap.js';
-import { remove, temporary } from '../../support/processes.js';
+} from '../../../src/model/backups/store.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import { startFaultyProxy } from '../../support/backups/faulty-proxy.ts';
+import { BUCKET, STORE_KINDS, skipWithout, startStore } from '../../support/backups/stores.ts';
+import t from '../../support/exact-tap.ts';
+import { remove, temporary } from '../../support/processes.ts';
 
 const KEY = createRecoveryKey();
 const RECIPIENT = toRecipient(KEY.publicKey);

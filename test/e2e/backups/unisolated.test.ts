@@ -1,9 +1,9 @@
 /** Restores on a worker that cannot create namespaces, as in most containers. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.ts';
 
 t.setTimeout(0);
 const OPTIONS = { skip: skipWithoutTools('minio'), timeout: 0 };

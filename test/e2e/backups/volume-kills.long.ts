@@ -1,10 +1,10 @@
 /** Kills the worker, and then the leader, in each phase of a backup and of a restore. The store is Garage. */
 import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.ts';
 
 t.setTimeout(0);
 

@@ -2,12 +2,12 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { startFaultyProxy } from '../../support/backups/faulty-proxy.js';
-import { type StoreKind, skipWithout, startStore } from '../../support/backups/stores.js';
-import { type TestCluster, temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { startFaultyProxy } from '../../support/backups/faulty-proxy.ts';
+import { type StoreKind, skipWithout, startStore } from '../../support/backups/stores.ts';
+import { type TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 export const skipWithoutTools = (kind: StoreKind): string | false =>
   skipWithout(kind) ||

@@ -9,12 +9,12 @@ import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { GetObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { BUCKET } from '../../support/backups/stores.js';
-import { environmentFor, TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { BUCKET } from '../../support/backups/stores.ts';
+import { environmentFor, TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { addStore, createNotes, skipWithoutTools, waitForBackup } from './volume-setup.ts';
 
 t.setTimeout(0);
 

@@ -1,9 +1,9 @@
 /** The dashboard's actions report what has happened, and do only what the user has meant. */
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { openBrowser } from './browser.js';
-import { beginBulk, logIn, loseResponse, region, startScene } from './scene.js';
-import { button, handler } from './task-helpers.js';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { openBrowser } from './browser.ts';
+import { beginBulk, logIn, loseResponse, region, startScene } from './scene.ts';
+import { button, handler } from './task-helpers.ts';
 
 const MAILS = Array.from({ length: 30 }, (_, at) => ({ id: `mail-${at}`, run: handler('mail') }));
 

@@ -9,15 +9,15 @@ import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Page } from 'playwright-core';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
-import { getNpmEnvironment } from '../package/examples.js';
-import { openBrowser, openPage } from './browser.js';
-import { NO_NGINX, startModelApi, startNginx, Visitor } from './chat-site.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
+import { getNpmEnvironment } from '../package/examples.ts';
+import { openBrowser, openPage } from './browser.ts';
+import { NO_NGINX, startModelApi, startNginx, Visitor } from './chat-site.ts';
 
 t.setTimeout(900_000);
 

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
-import type { Test } from '../../support/exact-tap.js';
+import type { Test } from '../../support/exact-tap.ts';
 
 const BROWSER_PATHS = [
   process.env['CHROMIUM'] ?? '',

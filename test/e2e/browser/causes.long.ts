@@ -1,11 +1,11 @@
 /** The dashboard's pages name the real cause, and the real state. */
-import type { WorkflowGraph } from '../../../src/protocol/schemas/workflows.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { openBrowser } from './browser.js';
-import { region, startScene, visit } from './scene.js';
-import { button, createGate, handler } from './task-helpers.js';
+import type { WorkflowGraph } from '../../../src/protocol/schemas/workflows.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { openBrowser } from './browser.ts';
+import { region, startScene, visit } from './scene.ts';
+import { button, createGate, handler } from './task-helpers.ts';
 
 const DAY_MS = 86_400_000;
 

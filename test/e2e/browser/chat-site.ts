@@ -7,11 +7,11 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { Browser, Page } from 'playwright-core';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
-import { openPage } from './browser.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
+import { openPage } from './browser.ts';
 
 export const NO_NGINX =
   spawnSync('nginx', ['-v']).error !== undefined && 'NOT CHECKED: nginx is not installed';

@@ -1,4 +1,4 @@
-import { ALL_PAGES, type ListParts, runTests } from '../../runner/checks/part.js';
+import { ALL_PAGES, type ListParts, runTests } from '../../runner/checks/part.ts';
 
 export const listParts: ListParts = () => [
   {

@@ -1,9 +1,9 @@
 /** A slip of the hand changes nothing, and a quick user is not held up. */
 import type { Locator, Page } from 'playwright-core';
-import t from '../../support/exact-tap.js';
-import { openBrowser } from './browser.js';
-import { startScene } from './scene.js';
-import { button, createGate } from './task-helpers.js';
+import t from '../../support/exact-tap.ts';
+import { openBrowser } from './browser.ts';
+import { startScene } from './scene.ts';
+import { button, createGate } from './task-helpers.ts';
 
 /** From now on, only the test moves the page's clock. */
 async function stopClock(page: Page): Promise<void> {

@@ -4,9 +4,9 @@
  */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from '../../support/exact-tap.js';
-import { openBrowser } from './browser.js';
-import { type Demo, startDemo } from './demo.js';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { openBrowser } from './browser.ts';
+import { type Demo, startDemo } from './demo.ts';
 
 export type { Demo };
 

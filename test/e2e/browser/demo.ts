@@ -3,16 +3,16 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type { AxeResults } from 'axe-core';
 import type { Browser, Page } from 'playwright-core';
-import { runDemo } from '../../../src/cli/lib/demo/demo.js';
-import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../../../src/cli/lib/demo/machines.js';
-import { QuorateClient } from '../../../src/client/index.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import type { LocalCluster } from '../../support/local-cluster.js';
-import { packageRoot } from '../../support/package-root.js';
-import { WAIT_MS } from '../../support/wait.js';
-import { openPage } from './browser.js';
-import { waitUntilFilled } from './filled.js';
+import { runDemo } from '../../../src/cli/lib/demo/demo.ts';
+import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../../../src/cli/lib/demo/machines.ts';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import type { LocalCluster } from '../../support/local-cluster.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { WAIT_MS } from '../../support/wait.ts';
+import { openPage } from './browser.ts';
+import { waitUntilFilled } from './filled.ts';
 
 /** `scoped` has the role operate, and is limited to the queue `mail`. */
 export type User = 'admin' | 'read' | 'submit' | 'scoped';

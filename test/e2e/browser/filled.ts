@@ -1,7 +1,7 @@
-import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.js';
-import type { QuorateClient } from '../../../src/client/index.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { waitFor } from '../../support/wait.js';
+import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.ts';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { waitFor } from '../../support/wait.ts';
 
 const POLL_MS = 250;
 

@@ -6,15 +6,15 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { Worker } from '../../../src/worker/worker.js';
-import { cli } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { waitFor } from '../../support/wait.js';
-import { openBrowser, openPage } from './browser.js';
-import { inspect, SCREENSHOTS } from './demo.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import { cli } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { waitFor } from '../../support/wait.ts';
+import { openBrowser, openPage } from './browser.ts';
+import { inspect, SCREENSHOTS } from './demo.ts';
 
 t.setTimeout(600_000);
 

@@ -1,8 +1,8 @@
 /** What the dashboard says and does while managers die or hang. */
-import t from '../../support/exact-tap.js';
-import { openBrowser } from './browser.js';
-import { beginBulk, logIn, loseResponse, startScene } from './scene.js';
-import { button, handler } from './task-helpers.js';
+import t from '../../support/exact-tap.ts';
+import { openBrowser } from './browser.ts';
+import { beginBulk, logIn, loseResponse, startScene } from './scene.ts';
+import { button, handler } from './task-helpers.ts';
 
 t.setTimeout(900_000);
 

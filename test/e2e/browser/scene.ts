@@ -1,13 +1,13 @@
 /** A small cluster in this process, and pages that look at it. */
 import { join } from 'node:path';
 import type { Browser, Locator, Page } from 'playwright-core';
-import { QuorateClient } from '../../../src/client/quorate-client.js';
-import { readConsoleKey } from '../../../src/manager/keys/console-key.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { Worker } from '../../../src/worker/worker.js';
-import type { Test } from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { openPage } from './browser.js';
+import { QuorateClient } from '../../../src/client/quorate-client.ts';
+import { readConsoleKey } from '../../../src/manager/keys/console-key.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { openPage } from './browser.ts';
 
 type Handlers = NonNullable<ConstructorParameters<typeof Worker>[0]['handlers']>;
 

@@ -4,12 +4,12 @@
  */
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { openBrowser } from './browser.js';
-import { startDemo } from './demo.js';
-import { startShop } from './shop/shop.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { openBrowser } from './browser.ts';
+import { startDemo } from './demo.ts';
+import { startShop } from './shop/shop.ts';
 
 /** How long the clusters run first. The default fills the charts, which show 15 minutes. */
 const HISTORY_MS = Number(process.env['MINUTES'] || 15) * 60_000;

@@ -6,11 +6,11 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { extname, join } from 'node:path';
 import type { Page } from 'playwright-core';
-import { ALERT_KINDS } from '../../../src/model/alert-kinds.js';
-import { API_ERRORS } from '../../../src/protocol/errors.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { openBrowser } from './browser.js';
+import { ALERT_KINDS } from '../../../src/model/alert-kinds.ts';
+import { API_ERRORS } from '../../../src/protocol/errors.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { openBrowser } from './browser.ts';
 
 t.setTimeout(0);
 

@@ -1,5 +1,5 @@
 import type { Locator, Page } from 'playwright-core';
-import type { QuorateClient } from '../../../src/client/index.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
 
 export const handler = (name: string, input: unknown = null) => ({
   type: 'handler' as const,

@@ -8,17 +8,17 @@ import { createServer, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
-import { QuorateClient } from '../../../src/client/quorate-client.js';
-import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import { readConsoleKey } from '../../../src/manager/keys/console-key.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { Worker } from '../../../src/worker/worker.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { EMPTY_INPUT, InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
-import { openBrowser, openPage } from './browser.js';
+import { QuorateClient } from '../../../src/client/quorate-client.ts';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import { readConsoleKey } from '../../../src/manager/keys/console-key.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { EMPTY_INPUT, InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
+import { openBrowser, openPage } from './browser.ts';
 
 t.setTimeout(600_000);
 

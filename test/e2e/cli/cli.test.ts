@@ -13,11 +13,11 @@ import {
   TestCluster,
   temporary,
   waitForExit,
-} from '../../support/e2e/cluster.js';
-import { startProxy } from '../../support/e2e/proxy.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../support/e2e/cluster.ts';
+import { startProxy } from '../../support/e2e/proxy.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -2,8 +2,8 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
+import { Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(300_000);
 

@@ -1,10 +1,10 @@
 /** However an input reaches the command line, its task gets the input as it was written. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

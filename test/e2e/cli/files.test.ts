@@ -2,10 +2,10 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createHttpTransport, QuorateClient, Worker } from '../../../src/index.js';
-import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { createHttpTransport, QuorateClient, Worker } from '../../../src/index.ts';
+import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,8 +1,8 @@
 /** An application's token sets a quota that outlives a deploy, and redelivers a webhook. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import { cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(0);
 

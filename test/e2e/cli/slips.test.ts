@@ -3,12 +3,12 @@ import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify, types } from 'node:util';
-import { program } from '../../../src/cli/program.js';
-import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import * as table from './slip-table.js';
+import { program } from '../../../src/cli/program.ts';
+import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import * as table from './slip-table.ts';
 
 t.setTimeout(0);
 

@@ -3,11 +3,11 @@
  * LONG=1 runs all kinds, and KIND=NAME one.
  */
 
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import { submitUntil } from '../../support/e2e/fill.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import { submitUntil } from '../../support/e2e/fill.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(900_000);
 

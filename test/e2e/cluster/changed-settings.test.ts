@@ -3,11 +3,11 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { get } from 'node:https';
 import { join } from 'node:path';
-import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { waitFor } from '../../support/wait.js';
+import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,9 +1,9 @@
 /** A real worker stays connected while a handler blocks its main thread. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

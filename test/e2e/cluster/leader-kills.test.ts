@@ -3,13 +3,13 @@
  * manager and the journals of the workers are compared with what was acknowledged.
  */
 import { createHash } from 'node:crypto';
-import { QuorateClient } from '../../../src/client/index.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { getRecord } from '../../support/demo/evidence.js';
-import { type Acknowledgement, longestGap, type TaskRecord } from '../../support/demo/verdict.js';
-import { faults, TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { getRecord } from '../../support/demo/evidence.ts';
+import { type Acknowledgement, longestGap, type TaskRecord } from '../../support/demo/verdict.ts';
+import { faults, TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,12 +1,12 @@
 /** Writes that were carried out, but whose response never arrived. */
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { fetchWith } from '../../support/e2e/http.js';
-import { startProxy } from '../../support/e2e/proxy.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { fetchWith } from '../../support/e2e/http.ts';
+import { startProxy } from '../../support/e2e/proxy.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -5,7 +5,7 @@
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
+import { QuorateClient } from '../../../src/client/index.ts';
 import {
   type CliCall,
   type CliResult,
@@ -13,10 +13,10 @@ import {
   startCli,
   TestCluster,
   temporary,
-} from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

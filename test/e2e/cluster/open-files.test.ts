@@ -3,11 +3,11 @@ import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { CLI, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { CLI, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,6 +1,6 @@
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(300_000);
 

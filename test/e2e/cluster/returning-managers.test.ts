@@ -3,14 +3,14 @@ import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { QuorateClient } from '../../../src/client/index.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { startProxy } from '../../support/e2e/proxy.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { startProxy } from '../../support/e2e/proxy.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,11 +1,11 @@
 /** What a manager or worker does at its start if its disk was wiped, or its join token is gone. */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { type CliCall, cli, startCli, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(400_000);
 

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { faults, TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import { faults, TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(0);
 const TASKS = 300;

@@ -10,11 +10,11 @@ import {
   cli,
   startCli,
   temporary,
-} from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,10 +1,10 @@
 /** What happens to the tasks of a real worker that is killed or stopped. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { isAlive, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { isAlive, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -1,20 +1,20 @@
 /** The logs and figures of containers, read from a real Docker without a cluster around it. */
 import { existsSync, mkdtempSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../src/model/task.js';
-import { systemClock, waitAtMost } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { tryReadFile } from '../../../src/shared/try-read.js';
-import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.js';
-import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.js';
-import { ContainerOutput, LOG_CONFIG } from '../../../src/worker/executors/docker/logs/output.js';
-import type { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
-import { TaskLogs } from '../../../src/worker/tasks/logs.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
+import { systemClock, waitAtMost } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { tryReadFile } from '../../../src/shared/try-read.ts';
+import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.ts';
+import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.ts';
+import { ContainerOutput, LOG_CONFIG } from '../../../src/worker/executors/docker/logs/output.ts';
+import type { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.ts';
+import { TaskLogs } from '../../../src/worker/tasks/logs.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const skip = PrivateEngine.missing('docker') ?? false;

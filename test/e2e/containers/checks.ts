@@ -1,5 +1,5 @@
-import { type ListParts, runTests } from '../../runner/checks/part.js';
-import { DOCKER } from '../../runner/checks/tools.js';
+import { type ListParts, runTests } from '../../runner/checks/part.ts';
+import { DOCKER } from '../../runner/checks/tools.ts';
 
 export const listParts: ListParts = () => [
   {

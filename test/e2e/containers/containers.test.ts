@@ -14,21 +14,21 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { findDockerSocket } from '../../../src/worker/executors/docker/docker-config.js';
-import { pullImage } from '../../../src/worker/executors/docker/images/pull.js';
+import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import { findDockerSocket } from '../../../src/worker/executors/docker/docker-config.ts';
+import { pullImage } from '../../../src/worker/executors/docker/images/pull.ts';
 import {
   ENGINE,
   HAS_CONTAINERD_STORE,
   IMAGE,
   PrivateEngine,
-} from '../../support/containers/private-engine.js';
-import { childrenOf } from '../../support/e2e/children.js';
-import t from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { createWait } from '../../support/wait.js';
+} from '../../support/containers/private-engine.ts';
+import { childrenOf } from '../../support/e2e/children.ts';
+import t from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { createWait } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 const missing = PrivateEngine.missing();

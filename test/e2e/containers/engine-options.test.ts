@@ -1,9 +1,9 @@
 /** Each container option must have the same effect as the matching flag of `docker run`. */
 
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const WAIT = { timeout: WAIT_MS };

@@ -6,13 +6,13 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
-import { findNamespaces } from '../../../src/worker/executors/docker/networks/namespaces.js';
-import { startNetworkCluster } from '../../support/containers/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { findNamespaces } from '../../../src/worker/executors/docker/networks/namespaces.ts';
+import { startNetworkCluster } from '../../support/containers/network-cluster.ts';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

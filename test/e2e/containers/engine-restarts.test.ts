@@ -5,14 +5,14 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { RUN_OPTIONS } from '../../../src/model/task.js';
-import { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { createExecutor } from '../../support/containers/executor.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
+import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import { createExecutor } from '../../support/containers/executor.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;

@@ -3,10 +3,10 @@ import { execSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { ENGINE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { ENGINE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const WAIT = { timeout: WAIT_MS };

@@ -4,14 +4,14 @@
  */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import type { CommandRunner } from '../../../src/worker/executors/executor.js';
-import { watchHealth } from '../../../src/worker/services/health.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { waitFor } from '../../support/wait.js';
+import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import type { CommandRunner } from '../../../src/worker/executors/executor.ts';
+import { watchHealth } from '../../../src/worker/services/health.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const TIMING = { interval: 3_600_000, timeout: 2000, failureThreshold: 1 };

@@ -5,12 +5,12 @@
 import { execSync } from 'node:child_process';
 import { mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { DockerClient, ORIGINAL_IMAGE_LABEL } from '../../../src/worker/executors/docker/client.js';
-import { PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { DockerClient, ORIGINAL_IMAGE_LABEL } from '../../../src/worker/executors/docker/client.ts';
+import { PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const LIMIT = { timeout: WAIT_MS };

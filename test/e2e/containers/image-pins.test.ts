@@ -2,15 +2,15 @@
 import { execSync } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createExecutor } from '../../support/containers/executor.js';
+import { createExecutor } from '../../support/containers/executor.ts';
 import {
   ENGINE,
   HAS_CONTAINERD_STORE,
   PrivateEngine,
-} from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+} from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const LIMIT = { timeout: WAIT_MS };

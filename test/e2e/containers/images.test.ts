@@ -2,11 +2,11 @@
 import { execSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const LIMIT = { timeout: WAIT_MS };

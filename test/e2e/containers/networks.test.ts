@@ -1,10 +1,10 @@
 /** The networks and host names of applications, on two nodes with real engines and firewalls. */
 import { existsSync } from 'node:fs';
-import { startNetworkCluster } from '../../support/containers/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { startNetworkCluster } from '../../support/containers/network-cluster.ts';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { ENGINE, IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -7,11 +7,11 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

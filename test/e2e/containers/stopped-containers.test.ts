@@ -6,18 +6,18 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { RUN_OPTIONS } from '../../../src/model/task.js';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
 import {
   DockerClient,
   DockerUnavailableError,
-} from '../../../src/worker/executors/docker/client.js';
-import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { createExecutor } from '../../support/containers/executor.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+} from '../../../src/worker/executors/docker/client.ts';
+import type { RunningAttempt } from '../../../src/worker/executors/executor.ts';
+import { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import { createExecutor } from '../../support/containers/executor.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const REAPER = new URL('../../../src/worker/executors/docker/reaper.js', import.meta.url);

@@ -1,9 +1,9 @@
 /** The CPU and memory of real programs and containers, and the times of a container's lines. */
 
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -2,12 +2,12 @@ import { spawnSync } from 'node:child_process';
 import { chmodSync, cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseAllDocuments } from 'yaml';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { packageRoot } from '../../support/package-root.js';
-import { Engine, must } from './engine.js';
-import { commandsUnder } from './page.js';
-import { type EnvVar, resolveEnv } from './pod-env.js';
-import { allocate, forkUntilRejected } from './workloads.js';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { Engine, must } from './engine.ts';
+import { commandsUnder } from './page.ts';
+import { type EnvVar, resolveEnv } from './pod-env.ts';
+import { allocate, forkUntilRejected } from './workloads.ts';
 
 /**
  * Long tests that run the commands of docs/operations/setup.md for containers, or for Kubernetes

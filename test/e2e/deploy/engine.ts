@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
+import { packageRoot } from '../../support/package-root.ts';
 
 /** Runs a program to completion. Throws with its output if it fails. */
 export function must(

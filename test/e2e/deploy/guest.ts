@@ -13,9 +13,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
-import { createWait } from '../../support/wait.js';
-import { debootstrap, must } from './engine.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { createWait } from '../../support/wait.ts';
+import { debootstrap, must } from './engine.ts';
 
 /** The first machine of docs/operations/setup.md. */
 export const GUEST_ADDRESS = '10.0.0.1';

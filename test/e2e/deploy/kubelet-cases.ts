@@ -6,12 +6,12 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
-import { KEY_PARAMETER, keyHeader } from '../../../src/protocol/dashboard-pages.js';
-import { routes } from '../../../src/protocol/routes.js';
-import { loginHeader } from '../../../src/protocol/token.js';
-import { packageRoot } from '../../support/package-root.js';
-import { must } from './engine.js';
-import { scriptsUnder } from './page.js';
+import { KEY_PARAMETER, keyHeader } from '../../../src/protocol/dashboard-pages.ts';
+import { routes } from '../../../src/protocol/routes.ts';
+import { loginHeader } from '../../../src/protocol/token.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { must } from './engine.ts';
+import { scriptsUnder } from './page.ts';
 
 const TIMEOUT_S = 400;
 const [install = '', update = '', grow = '', shrink = '', dashboard = '', ...others] =

@@ -7,9 +7,9 @@ import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { packageRoot } from '../../support/package-root.js';
-import { Engine, must } from './engine.js';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { Engine, must } from './engine.ts';
 
 const root = packageRoot();
 const PROGRAMS = {

@@ -16,11 +16,11 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseAllDocuments } from 'yaml';
-import { readKeyring } from '../../../src/manager/keys/keyring.js';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { packageRoot } from '../../support/package-root.js';
-import { type EnvVar, resolveEnv } from './pod-env.js';
+import { readKeyring } from '../../../src/manager/keys/keyring.ts';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { type EnvVar, resolveEnv } from './pod-env.ts';
 
 interface Resource {
   readonly apiVersion: string;

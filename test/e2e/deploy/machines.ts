@@ -3,8 +3,8 @@ import { randomUUID } from 'node:crypto';
 import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 
 /**
  * Test machines built from kernel namespaces, each with its own address, home, /var/lib and

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
-import { CANNOT_RUN } from '../../runner/checks/part.js';
-import { Machines } from './machines.js';
-import { commandsOfMachines } from './page.js';
+import { CANNOT_RUN } from '../../runner/checks/part.ts';
+import { Machines } from './machines.ts';
+import { commandsOfMachines } from './page.ts';
 
 /**
  * A long test that runs the commands of docs/operations/setup.md verbatim on three machines, and checks

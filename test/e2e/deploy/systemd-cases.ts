@@ -3,13 +3,13 @@
  * systemd-guest.ts starts this file.
  */
 
-import { QuorateClient } from '../../../src/client/index.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { eventually, GUEST_ADDRESS, Guest, STEP_TIMEOUT_MS } from './guest.js';
-import { scriptsUnder } from './page.js';
-import { checkContainers } from './systemd-containers.js';
-import { allocate, forkUntilRejected } from './workloads.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { eventually, GUEST_ADDRESS, Guest, STEP_TIMEOUT_MS } from './guest.ts';
+import { scriptsUnder } from './page.ts';
+import { checkContainers } from './systemd-containers.ts';
+import { allocate, forkUntilRejected } from './workloads.ts';
 
 const [, , directory] = process.argv;
 if (directory === undefined) throw new Error('run this with make check ONLY=systemd');

@@ -3,9 +3,9 @@
  * as on most servers. Three workers in turn measure the container and continue its log.
  */
 
-import type { QuorateClient } from '../../../src/client/index.js';
-import type { Test } from '../../support/exact-tap.js';
-import { eventually, type Guest } from './guest.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { eventually, type Guest } from './guest.ts';
 
 const DROP_INS = '/etc/systemd/system/quorate-worker.service.d';
 const CPU_LIMIT_MILLIS = 100;

@@ -8,8 +8,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { packageRoot } from '../../support/package-root.js';
-import { buildGuest, guestUnavailable } from './guest.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { buildGuest, guestUnavailable } from './guest.ts';
 
 const reason = guestUnavailable();
 if (reason !== null) {

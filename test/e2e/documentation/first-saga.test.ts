@@ -2,10 +2,10 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { linkPackage } from '../../support/own-package.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { linkPackage } from '../../support/own-package.ts';
 
 t.setTimeout(300_000);
 

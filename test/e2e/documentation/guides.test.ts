@@ -6,10 +6,10 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { DOC_PAGES, isStackPage } from '../../support/doc-pages.js';
-import t from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { packageRoot } from '../../support/package-root.js';
+import { DOC_PAGES, isStackPage } from '../../support/doc-pages.ts';
+import t from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.setTimeout(300_000);
 

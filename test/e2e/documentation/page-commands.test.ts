@@ -10,14 +10,14 @@ import {
   allocateManagers,
   freePort,
   type LocalManager,
-} from '../../../src/cli/lib/processes/children.js';
-import { readKeyring } from '../../../src/manager/keys/keyring.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../../src/cli/lib/processes/children.ts';
+import { readKeyring } from '../../../src/manager/keys/keyring.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

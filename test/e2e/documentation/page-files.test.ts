@@ -1,9 +1,9 @@
 /** Runs the YAML files that the guides print without a shell block, against `quorate dev`. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(600_000);
 

@@ -7,17 +7,17 @@ import { symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
 import { Compile } from 'typebox/compile';
-import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
-import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { readClusterFile } from '../../../src/installer/cluster-file.js';
-import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
-import { isStackPage } from '../../support/doc-pages.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import { BLOCKS, type Block, Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { promtool } from '../../support/metric-rules.js';
-import { linkPackage } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
+import { listKnownSettings } from '../../../src/cli/commands/cluster.ts';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.ts';
+import { readClusterFile } from '../../../src/installer/cluster-file.ts';
+import { ManifestSchema } from '../../../src/protocol/schemas/services.ts';
+import { isStackPage } from '../../support/doc-pages.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import { BLOCKS, type Block, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { promtool } from '../../support/metric-rules.ts';
+import { linkPackage } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.setTimeout(600_000);
 

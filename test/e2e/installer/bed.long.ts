@@ -1,6 +1,6 @@
 /** The machines of the test bed (bed.ts) behave like real ones, and have no power over the host. */
-import t from '../../support/exact-tap.js';
-import { runInBed } from './bed.js';
+import t from '../../support/exact-tap.ts';
+import { runInBed } from './bed.ts';
 
 await runInBed(async (bed) => {
   const [one, two] = await Promise.all([bed.add('one'), bed.add('two')]);

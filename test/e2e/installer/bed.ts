@@ -38,10 +38,10 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
-import { getRerunEnv } from '../../support/e2e/mounts.js';
-import t from '../../support/exact-tap.js';
-import { Machine, NETWORKS, type Result, runProgram, sh } from './machine.js';
-import { ensureTree, getTreePath } from './tree.js';
+import { getRerunEnv } from '../../support/e2e/mounts.ts';
+import t from '../../support/exact-tap.ts';
+import { Machine, NETWORKS, type Result, runProgram, sh } from './machine.ts';
+import { ensureTree, getTreePath } from './tree.ts';
 
 export type { Machine, Result };
 

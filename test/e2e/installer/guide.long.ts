@@ -9,14 +9,14 @@
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { skipWithout, startStore } from '../../support/backups/stores.js';
-import { runScript } from '../../support/bookshop/readme.js';
-import t from '../../support/exact-tap.js';
-import { PACKED_FILE, usePackedFile } from '../../support/own-package.js';
-import { containing } from '../../support/pattern.js';
-import { runInBed } from './bed.js';
-import { editFile, getCommands, installGlobally, SECRETS } from './guide.js';
-import { packBuild } from './package.js';
+import { skipWithout, startStore } from '../../support/backups/stores.ts';
+import { runScript } from '../../support/bookshop/readme.ts';
+import t from '../../support/exact-tap.ts';
+import { PACKED_FILE, usePackedFile } from '../../support/own-package.ts';
+import { containing } from '../../support/pattern.ts';
+import { runInBed } from './bed.ts';
+import { editFile, getCommands, installGlobally, SECRETS } from './guide.ts';
+import { packBuild } from './package.ts';
 
 await runInBed(async (bed) => {
   await t.test(

@@ -2,9 +2,9 @@
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { CLI } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import { linkPackage } from '../../support/own-package.js';
+import { CLI } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import { linkPackage } from '../../support/own-package.ts';
 
 const blocks = BLOCKS.filter(({ page }) => page === 'docs/guides/first-deployment.md');
 

@@ -6,11 +6,11 @@
  * continues where the previous test has ended.
  */
 import { join } from 'node:path';
-import { openRelease } from '../../../src/installer/release.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { type Machine, runInBed } from './bed.js';
-import { applyCluster, packBuild, runQuorate, writeClusterFile } from './package.js';
+import { openRelease } from '../../../src/installer/release.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { type Machine, runInBed } from './bed.ts';
+import { applyCluster, packBuild, runQuorate, writeClusterFile } from './package.ts';
 
 await runInBed(async (bed) => {
   const [a1, m2, w3] = await Promise.all([bed.add('a1'), bed.add('m2'), bed.add('w3')]);

@@ -10,11 +10,11 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/index.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { createWait } from '../../support/wait.js';
-import { type Machine, runInBed } from './bed.js';
+import { QuorateClient } from '../../../src/index.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { createWait } from '../../support/wait.ts';
+import { type Machine, runInBed } from './bed.ts';
 import {
   applyCluster,
   type Entry,
@@ -22,7 +22,7 @@ import {
   QUORATE,
   runQuorate,
   writeClusterFile,
-} from './package.js';
+} from './package.ts';
 
 const PATIENCE_MS = 120_000;
 const until = createWait({ withinMs: PATIENCE_MS });

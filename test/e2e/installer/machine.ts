@@ -16,7 +16,7 @@ import { chownSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { FIRST_ID, getTreePath, ID_COUNT, shiftOwners } from './tree.js';
+import { FIRST_ID, getTreePath, ID_COUNT, shiftOwners } from './tree.ts';
 
 /** The bridges of the bed, with the first three numbers of their addresses. */
 export const NETWORKS = { public: '192.0.2', private: '10.0.0' } as const;

@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
-import type { Bed, Machine, Result } from './bed.js';
+import { packageRoot } from '../../support/package-root.ts';
+import type { Bed, Machine, Result } from './bed.ts';
 
 export const QUORATE = join(packageRoot(), 'dist/bin/quorate.js');
 

@@ -14,13 +14,13 @@ import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { GetObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { BUCKET, skipWithout, startStore, type TestStore } from '../../support/backups/stores.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { createWait } from '../../support/wait.js';
-import { type Machine, type Result, runInBed } from './bed.js';
-import { type Entry, packBuild, QUORATE, writeClusterFile } from './package.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { BUCKET, skipWithout, startStore, type TestStore } from '../../support/backups/stores.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { createWait } from '../../support/wait.ts';
+import { type Machine, type Result, runInBed } from './bed.ts';
+import { type Entry, packBuild, QUORATE, writeClusterFile } from './package.ts';
 
 const PATIENCE_MS = 180_000;
 /** The address of the user's computer on the public network, where the stores listen. */

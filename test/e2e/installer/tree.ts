@@ -13,8 +13,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
-import { debootstrap, must } from '../deploy/engine.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { debootstrap, must } from '../deploy/engine.ts';
 
 /** The user and group id that a machine's root has on the host. No account of the host has it. */
 export const FIRST_ID = 0x5150_0000;

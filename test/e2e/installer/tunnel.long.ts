@@ -10,16 +10,16 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { KEY_PARAMETER, keyHeader } from '../../../src/protocol/dashboard-pages.js';
-import { routes } from '../../../src/protocol/routes.js';
-import { loginHeader } from '../../../src/protocol/token.js';
-import { saveLogin } from '../../../src/terminal/ssh-tunnel.js';
-import { CLI } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
-import { runInBed } from './bed.js';
-import { runProgram } from './machine.js';
+import { KEY_PARAMETER, keyHeader } from '../../../src/protocol/dashboard-pages.ts';
+import { routes } from '../../../src/protocol/routes.ts';
+import { loginHeader } from '../../../src/protocol/token.ts';
+import { saveLogin } from '../../../src/terminal/ssh-tunnel.ts';
+import { CLI } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
+import { runInBed } from './bed.ts';
+import { runProgram } from './machine.ts';
 
 await runInBed(async (bed) => {
   const machines = [await bed.add('a1'), await bed.add('a2'), await bed.add('a3')] as const;

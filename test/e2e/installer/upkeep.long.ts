@@ -9,11 +9,11 @@
 import { execFileSync } from 'node:child_process';
 import { appendFileSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { containing } from '../../support/pattern.js';
-import { createWait } from '../../support/wait.js';
-import { type Machine, runInBed } from './bed.js';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
+import { createWait } from '../../support/wait.ts';
+import { type Machine, runInBed } from './bed.ts';
 import {
   applyCluster,
   type Entry,
@@ -21,7 +21,7 @@ import {
   QUORATE,
   runQuorate,
   writeClusterFile,
-} from './package.js';
+} from './package.ts';
 
 const BASE = process.env['BASE_BUILD'] ?? packageRoot();
 const until = createWait({ withinMs: 180_000, everyMs: 500, pausesFirst: true });

@@ -1,10 +1,10 @@
 /** A real worker that is restarted within its lease, after clean exits and after kills. */
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { must } from '../../../src/model/util/invariant.js';
-import { startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { must } from '../../../src/model/util/invariant.ts';
+import { startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -3,9 +3,9 @@
  * test/e2e/browser/demo.long.ts.
  */
 
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { openBrowser, openPage } from '../browser/browser.js';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { openBrowser, openPage } from '../browser/browser.ts';
 
 t.setTimeout(300_000);
 

@@ -5,10 +5,10 @@ import {
   type EventView,
   QuorateClient,
   type QuorateClientOptions,
-} from '../../../src/client/index.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../../src/client/index.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

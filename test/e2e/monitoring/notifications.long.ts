@@ -11,15 +11,15 @@ import {
   Child,
   freePort,
   managerArgs,
-} from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient, Worker } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { createWait } from '../../support/wait.js';
+} from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient, Worker } from '../../../src/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { createWait } from '../../support/wait.ts';
 
 t.setTimeout(1_500_000);
 t.jobs = 5;

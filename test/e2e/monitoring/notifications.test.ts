@@ -1,12 +1,12 @@
 /** Channels in an embedded agent, over real HTTP, and through a backup. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { startAgent } from '../../../src/agent/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { Terminal } from '../../support/e2e/pages.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import t from '../../support/exact-tap.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { Terminal } from '../../support/e2e/pages.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(300_000);
 

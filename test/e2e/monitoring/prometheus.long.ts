@@ -7,11 +7,11 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Child, freePort } from '../../../src/cli/lib/processes/children.js';
-import { startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { DASHBOARD, RULES } from '../../support/metric-rules.js';
-import { waitFor } from '../../support/wait.js';
+import { type Child, freePort } from '../../../src/cli/lib/processes/children.ts';
+import { startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { DASHBOARD, RULES } from '../../support/metric-rules.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -3,15 +3,15 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { formatRequest } from '../../../src/manager/notify/formats.js';
-import type { MessageItem } from '../../../src/manager/notify/message.js';
-import { createHttpSend } from '../../../src/manager/notify/send.js';
-import type { ChannelFormat } from '../../../src/model/channel.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { startReceiver } from '../../support/e2e/receiver.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { formatRequest } from '../../../src/manager/notify/formats.ts';
+import type { MessageItem } from '../../../src/manager/notify/message.ts';
+import { createHttpSend } from '../../../src/manager/notify/send.ts';
+import type { ChannelFormat } from '../../../src/model/channel.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { startReceiver } from '../../support/e2e/receiver.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -3,10 +3,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { must } from '../../../src/model/util/invariant.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { must } from '../../../src/model/util/invariant.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 /**
  * On a busy machine, tsx sometimes kills even an application that responds at once. A worker that

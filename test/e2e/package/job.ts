@@ -1,5 +1,5 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
-import { waitFor } from '../../support/wait.js';
+import { waitFor } from '../../support/wait.ts';
 
 /** Commands in a process group of their own, as in a terminal. */
 export class Job {

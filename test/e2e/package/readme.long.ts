@@ -7,16 +7,16 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { usePackedFile } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
-import { expectCleanupAfterCtrlC } from './ctrl-c.js';
-import { getNpmEnvironment, toPattern } from './examples.js';
-import { Job } from './job.js';
+import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { usePackedFile } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
+import { expectCleanupAfterCtrlC } from './ctrl-c.ts';
+import { getNpmEnvironment, toPattern } from './examples.ts';
+import { Job } from './job.ts';
 
 t.setTimeout(600_000);
 

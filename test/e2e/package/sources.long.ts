@@ -5,14 +5,14 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageName, packageVersion } from '../../../src/shared/package.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { commitToNewRepository } from '../../support/git-copy.js';
-import { PACKED_FILE } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { getNpmEnvironment } from './examples.js';
+import { packageName, packageVersion } from '../../../src/shared/package.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { commitToNewRepository } from '../../support/git-copy.ts';
+import { PACKED_FILE } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { getNpmEnvironment } from './examples.ts';
 
 t.setTimeout(0);
 

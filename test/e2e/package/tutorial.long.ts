@@ -5,13 +5,13 @@
 
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { PACKED_FILE, usePackedFile } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { getNpmEnvironment, toPattern } from './examples.js';
-import { Job } from './job.js';
+import { temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { PACKED_FILE, usePackedFile } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { getNpmEnvironment, toPattern } from './examples.ts';
+import { Job } from './job.ts';
 
 t.setTimeout(600_000);
 

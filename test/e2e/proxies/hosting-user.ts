@@ -3,9 +3,9 @@
  * then prints what it has seen.
  */
 import { once } from 'node:events';
-import { QuorateClient, Worker } from '../../../src/index.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
+import { QuorateClient, Worker } from '../../../src/index.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
 
 const managers = ['https://jobs.example'];
 const client = new QuorateClient({ managers, token: process.env['APP_TOKEN'] });

@@ -7,21 +7,21 @@ import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { callUnverified } from '../../../src/client/access/fetch-ca.js';
-import { withSystemCa } from '../../../src/protocol/token.js';
-import { rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { CLI, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { linkPackage } from '../../support/own-package.js';
-import { waitFor } from '../../support/wait.js';
-import { openBrowser } from '../browser/browser.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { callUnverified } from '../../../src/client/access/fetch-ca.ts';
+import { withSystemCa } from '../../../src/protocol/token.ts';
+import { rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { CLI, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { linkPackage } from '../../support/own-package.ts';
+import { waitFor } from '../../support/wait.ts';
+import { openBrowser } from '../browser/browser.ts';
 
 t.setTimeout(0);
 
-import { SERVERLESS_FUNCTION, TRAEFIK_ROUTES } from './hosting-files.js';
+import { SERVERLESS_FUNCTION, TRAEFIK_ROUTES } from './hosting-files.ts';
 
 const ADDRESS = 'https://jobs.example';
 const PAGE = BLOCKS.filter(

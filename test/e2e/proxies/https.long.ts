@@ -12,21 +12,21 @@ import { request as httpsRequest } from 'node:https';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { MAX_PROXY_SILENCE_MS } from '../../../src/manager/shared/proxy-polls.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
+import { MAX_PROXY_SILENCE_MS } from '../../../src/manager/shared/proxy-polls.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import {
   NO_HTTPS,
   type Pebble,
   prepareHttps,
   type Reply,
   TRAEFIK_WORKER_ARGS,
-} from '../../support/e2e/https.js';
-import { readCommandLines } from '../../support/e2e/traefik.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../support/e2e/https.ts';
+import { readCommandLines } from '../../support/e2e/traefik.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

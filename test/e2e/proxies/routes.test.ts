@@ -2,11 +2,11 @@
 import { get } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -5,14 +5,14 @@
 import { existsSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
-import type { ServiceDefinition, ServiceEndpoint } from '../../../src/protocol/schemas/services.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { ServiceDefinition, ServiceEndpoint } from '../../../src/protocol/schemas/services.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

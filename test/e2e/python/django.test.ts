@@ -2,15 +2,15 @@
 
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { linkPackage } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { startPostgres } from '../../support/postgres.js';
-import { needsPackages, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { linkPackage } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { startPostgres } from '../../support/postgres.ts';
+import { needsPackages, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const NEEDS = needsPackages('django', 'gunicorn', 'pip', 'psycopg', 'sentry_sdk', 'sqlalchemy');

@@ -2,12 +2,12 @@
 
 import { execFileSync, spawn } from 'node:child_process';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { needsPackages, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { needsPackages, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -3,12 +3,12 @@ import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { packageVersion } from '../../../src/shared/package.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { commitToNewRepository } from '../../support/git-copy.js';
-import { packageRoot } from '../../support/package-root.js';
-import { NEEDS_PYTHON, needsPackages, PYTHON } from '../../support/python.js';
+import { packageVersion } from '../../../src/shared/package.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { commitToNewRepository } from '../../support/git-copy.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, needsPackages, PYTHON } from '../../support/python.ts';
 
 t.setTimeout(0);
 

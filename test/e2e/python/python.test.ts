@@ -3,10 +3,10 @@ import { spawnSync } from 'node:child_process';
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { startAgent } from '../../../src/agent/index.js';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { defineHandlers, Worker } from '../../../src/worker/index.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { defineHandlers, Worker } from '../../../src/worker/index.ts';
 import {
   cli,
   environmentFor,
@@ -14,12 +14,12 @@ import {
   startCli,
   TestCluster,
   temporary,
-} from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { findPython, NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { findPython, NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

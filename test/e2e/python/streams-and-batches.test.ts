@@ -2,12 +2,12 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { startAgent } from '../../../src/agent/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

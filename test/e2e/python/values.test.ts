@@ -4,14 +4,14 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
-import { startAgent } from '../../../src/agent/index.js';
-import { RULES } from '../../../src/model/versions.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { freePorts } from '../../support/processes.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { RULES } from '../../../src/model/versions.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { freePorts } from '../../support/processes.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
 
 t.setTimeout(0);
 

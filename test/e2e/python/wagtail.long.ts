@@ -9,12 +9,12 @@
 import { spawnSync } from 'node:child_process';
 import { appendFileSync, cpSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS, Terminal } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

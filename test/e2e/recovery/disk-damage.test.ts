@@ -11,11 +11,11 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { faults, TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { compact, listPayloadTables } from '../../support/storage/payload-tables.js';
-import { waitFor } from '../../support/wait.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { faults, TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { compact, listPayloadTables } from '../../support/storage/payload-tables.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

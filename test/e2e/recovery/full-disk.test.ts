@@ -2,11 +2,11 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import { enterMountNamespace } from '../../support/e2e/mounts.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import { enterMountNamespace } from '../../support/e2e/mounts.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 const INPUT = 'x'.repeat(100_000);
 const mayMount = spawnSync('unshare', ['--mount', 'true']).status === 0;

@@ -7,15 +7,15 @@
  */
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { serverId } from '../../../raft/ids.js';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient } from '../../../src/client/index.js';
-import { PeerStore } from '../../../storage/peer-book.js';
-import { Links } from '../../chaos/links.js';
-import { sameRevision } from '../../support/demo/evidence.js';
-import { cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { serverId } from '../../../raft/ids.ts';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { PeerStore } from '../../../storage/peer-book.ts';
+import { Links } from '../../chaos/links.ts';
+import { sameRevision } from '../../support/demo/evidence.ts';
+import { cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

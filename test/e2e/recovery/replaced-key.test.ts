@@ -2,18 +2,18 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { toPublicKey, toRecipient } from '../../../src/backups/keys.js';
-import { QuorateClient } from '../../../src/client/index.js';
-import { Restore } from '../../../src/installer/backups/restore.js';
-import { parseClusterFile } from '../../../src/installer/cluster-file.js';
-import { readGivenOrSavedKeys } from '../../../src/installer/recovery-keys.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { skipWithout, startStore } from '../../support/backups/stores.js';
-import { CLI, cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { leaderless, toSituation } from '../../support/installer/cluster-story.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { WAIT_MS } from '../../support/wait.js';
+import { toPublicKey, toRecipient } from '../../../src/backups/keys.ts';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { Restore } from '../../../src/installer/backups/restore.ts';
+import { parseClusterFile } from '../../../src/installer/cluster-file.ts';
+import { readGivenOrSavedKeys } from '../../../src/installer/recovery-keys.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { skipWithout, startStore } from '../../support/backups/stores.ts';
+import { CLI, cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { leaderless, toSituation } from '../../support/installer/cluster-story.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { WAIT_MS } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

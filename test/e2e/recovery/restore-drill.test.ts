@@ -10,13 +10,13 @@ import {
   type Child,
   type LocalManager,
   managerArgs,
-} from '../../../src/cli/lib/processes/children.js';
-import { QuorateClient } from '../../../src/client/index.js';
-import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { fetchWith } from '../../support/e2e/http.js';
-import t from '../../support/exact-tap.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../../src/cli/lib/processes/children.ts';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { fetchWith } from '../../support/e2e/http.ts';
+import t from '../../support/exact-tap.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

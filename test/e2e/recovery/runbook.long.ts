@@ -5,11 +5,11 @@
  * words. A "place" is the name, directory and address of a manager.
  */
 import { rmSync } from 'node:fs';
-import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
-import { type CliCall, type CliResult, startCli, TestCluster } from '../../support/e2e/cluster.js';
-import { getCommands } from '../../support/e2e/runbook.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.ts';
+import { type CliCall, type CliResult, startCli, TestCluster } from '../../support/e2e/cluster.ts';
+import { getCommands } from '../../support/e2e/runbook.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

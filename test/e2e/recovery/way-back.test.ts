@@ -7,11 +7,11 @@
  * INDEX:POSITION, by its log entry and its position in that entry.
  */
 import { join } from 'node:path';
-import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.js';
-import { type CliCall, cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { getCommands } from '../../support/e2e/runbook.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.ts';
+import { type CliCall, cli, startCli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { getCommands } from '../../support/e2e/runbook.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

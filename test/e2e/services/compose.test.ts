@@ -8,13 +8,13 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { MAX_SPARE_ADDRESSES } from '../../../src/worker/executors/docker/networks/service-addresses.js';
-import { startNetworkCluster } from '../../support/containers/network-cluster.js';
-import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { MAX_SPARE_ADDRESSES } from '../../../src/worker/executors/docker/networks/service-addresses.ts';
+import { startNetworkCluster } from '../../support/containers/network-cluster.ts';
+import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

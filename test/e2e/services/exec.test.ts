@@ -7,22 +7,22 @@ import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { QuorateClient } from '../../../src/client/index.js';
-import type { ExecOptions, ExecWriter } from '../../../src/client/services/exec.js';
-import type { ResponseOf } from '../../../src/protocol/http.js';
-import type { ExecProgress } from '../../../src/protocol/schemas/exec.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { tryReadFile } from '../../../src/shared/try-read.js';
-import { DockerClient } from '../../../src/worker/executors/docker/client.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import type { ExecOptions, ExecWriter } from '../../../src/client/services/exec.ts';
+import type { ResponseOf } from '../../../src/protocol/http.ts';
+import type { ExecProgress } from '../../../src/protocol/schemas/exec.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { tryReadFile } from '../../../src/shared/try-read.ts';
+import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
 import {
   CommandSocket,
   readUntilClosed,
   startContainerCommand,
-} from '../../../src/worker/executors/docker/command.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+} from '../../../src/worker/executors/docker/command.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -10,15 +10,15 @@ import { chmodSync, existsSync, readdirSync, readFileSync, statSync, writeFileSy
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import type { LocalManager } from '../../../src/cli/lib/processes/children.js';
-import type { Route } from '../../../src/protocol/routes/route.js';
-import { routes } from '../../../src/protocol/routes.js';
-import type { ServiceView } from '../../../src/protocol/schemas/services.js';
-import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.js';
-import { IMAGE, PrivateEngine, REGISTRY } from '../../support/containers/private-engine.js';
-import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import type { LocalManager } from '../../../src/cli/lib/processes/children.ts';
+import type { Route } from '../../../src/protocol/routes/route.ts';
+import { routes } from '../../../src/protocol/routes.ts';
+import type { ServiceView } from '../../../src/protocol/schemas/services.ts';
+import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
+import { IMAGE, PrivateEngine, REGISTRY } from '../../support/containers/private-engine.ts';
+import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -2,10 +2,10 @@
 import { copyFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { BLOCKS } from '../../support/e2e/pages.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { BLOCKS } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

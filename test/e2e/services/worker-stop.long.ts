@@ -1,10 +1,10 @@
 /** A real worker that is told to stop keeps its instance until the replacement serves. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

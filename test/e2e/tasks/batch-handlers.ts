@@ -1,5 +1,5 @@
 /** The handlers of batches.test.ts. A batch that is not full waits until its worker closes. */
-import { batched, defineHandlers } from '../../../src/index.js';
+import { batched, defineHandlers } from '../../../src/index.ts';
 
 export default defineHandlers({
   countBatch: batched({

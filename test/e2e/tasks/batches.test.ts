@@ -1,9 +1,9 @@
 /** Batches in the `quorate` command, which has another copy of the SDK than the handlers have. */
 import { fileURLToPath } from 'node:url';
-import { Worker } from '../../../src/index.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { Worker } from '../../../src/index.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -4,11 +4,11 @@ import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { defineHandlers, Worker } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { defineHandlers, Worker } from '../../../src/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

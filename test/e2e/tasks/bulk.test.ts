@@ -1,8 +1,8 @@
 /** The SDK, the command line and the dashboard cancel and retry by filter with the same result. */
 
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { openBrowser, openPage } from '../browser/browser.js';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { openBrowser, openPage } from '../browser/browser.ts';
 
 t.setTimeout(300_000);
 

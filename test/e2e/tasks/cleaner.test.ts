@@ -2,10 +2,10 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { HostsFiles } from '../../../src/worker/executors/docker/networks/hosts-files.js';
-import { startCli, TestCluster, temporary, waitForExit } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import { HostsFiles } from '../../../src/worker/executors/docker/networks/hosts-files.ts';
+import { startCli, TestCluster, temporary, waitForExit } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 const isMissing = spawnSync('systemd-tmpfiles', ['--version']).error !== undefined;

@@ -6,7 +6,7 @@ import {
   type HandlerContext,
   NonRetryableError,
   PostponeError,
-} from '../../../src/worker/index.js';
+} from '../../../src/worker/index.ts';
 
 export const NON_RETRYABLE_EXIT_CODE = 64;
 

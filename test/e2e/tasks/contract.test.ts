@@ -9,16 +9,16 @@
  */
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
-import { type BehaviourName, NON_RETRYABLE_EXIT_CODE, toArgv } from './contract-behaviours.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
+import { type BehaviourName, NON_RETRYABLE_EXIT_CODE, toArgv } from './contract-behaviours.ts';
 
 /** `handler` runs on the worker's main thread, and `thread` runs the same code in a thread. */
 const EXECUTORS = ['program', 'container', 'handler', 'thread', 'python'] as const;

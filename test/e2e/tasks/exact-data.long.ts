@@ -1,10 +1,10 @@
 /** Inputs and results pass the command line, followers, workers and disks unchanged. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

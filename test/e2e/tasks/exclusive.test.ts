@@ -21,15 +21,15 @@ import {
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
-import type { Child } from '../../../src/cli/lib/processes/children.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import { Links } from '../../chaos/links.js';
-import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.js';
-import { childrenOf } from '../../support/e2e/children.js';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import { Links } from '../../chaos/links.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { childrenOf } from '../../support/e2e/children.ts';
+import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 // The tests mostly wait for leases to run out.

@@ -4,9 +4,9 @@
  * The command groups tasks that have failed in the same way. A fingerprint identifies each group.
  */
 
-import { type ErrorGroup, QuorateClient } from '../../../src/client/index.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import { type ErrorGroup, QuorateClient } from '../../../src/client/index.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(300_000);
 

@@ -8,11 +8,11 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
-import { isAlive, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { FAULTS } from '../../support/e2e/handlers.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { formatErrorChain } from '../../../src/model/tasks/error-text.ts';
+import { isAlive, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { FAULTS } from '../../support/e2e/handlers.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

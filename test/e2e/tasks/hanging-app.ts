@@ -6,8 +6,8 @@
 import { execSync, type SpawnOptions, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { isMainThread } from 'node:worker_threads';
-import { startAgent } from '../../../src/agent/index.js';
-import { defineHandlers, Worker } from '../../../src/worker/index.js';
+import { startAgent } from '../../../src/agent/index.ts';
+import { defineHandlers, Worker } from '../../../src/worker/index.ts';
 
 const handlers = defineHandlers({
   execSync: (command: string) => void execSync(command, { stdio: 'ignore' }),

@@ -9,15 +9,15 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { WebSocket } from 'ws';
-import type { Alert } from '../../../src/model/alert.js';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
-import { tryReadFile } from '../../../src/shared/try-read.js';
-import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.js';
-import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
-import { packageRoot } from '../../support/package-root.js';
-import { WAIT_MS, waitFor } from '../../support/wait.js';
+import type { Alert } from '../../../src/model/alert.ts';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { tryReadFile } from '../../../src/shared/try-read.ts';
+import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.ts';
+import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

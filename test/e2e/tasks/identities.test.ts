@@ -5,10 +5,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.js';
-import { fetchWith } from '../../support/e2e/http.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { fetchWith } from '../../support/e2e/http.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

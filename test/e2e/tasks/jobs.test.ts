@@ -13,9 +13,9 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { Value } from 'typebox/value';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { silentLogger } from '../../../src/shared/logger.js';
-import t from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import t from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
 
 t.setTimeout(300_000);
 

@@ -2,11 +2,11 @@
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { LOG_BYTES_HEADER, MAX_PAGE_BYTES, PAGE_BYTES } from '../../../src/protocol/log-frames.js';
-import type { LogPage } from '../../../src/protocol/schemas/logs.js';
-import { decodeFrame } from '../../../src/shared/log-frames.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import { LOG_BYTES_HEADER, MAX_PAGE_BYTES, PAGE_BYTES } from '../../../src/protocol/log-frames.ts';
+import type { LogPage } from '../../../src/protocol/schemas/logs.ts';
+import { decodeFrame } from '../../../src/shared/log-frames.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(300_000);
 

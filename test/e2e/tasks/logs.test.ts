@@ -1,12 +1,12 @@
 /** Logs of real programs on real workers, with dying leaders, dying workers and slow readers. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { LogChunk } from '../../../src/client/index.js';
-import { EXIT } from '../../../src/terminal/exit.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { getPeakMiB } from '../../support/memory.js';
-import { waitFor } from '../../support/wait.js';
+import type { LogChunk } from '../../../src/client/index.ts';
+import { EXIT } from '../../../src/terminal/exit.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { getPeakMiB } from '../../support/memory.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

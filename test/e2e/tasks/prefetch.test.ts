@@ -6,12 +6,12 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { LocalCluster } from '../../support/local-cluster.js';
-import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
-import { waitFor } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { LocalCluster } from '../../support/local-cluster.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

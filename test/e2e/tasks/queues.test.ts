@@ -4,12 +4,12 @@
  * The tests share one cluster, and the first three build on each other's queue `mail`.
  */
 
-import type { QueueOptions } from '../../../src/client/index.js';
-import { Worker } from '../../../src/worker/index.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import type { QueueOptions } from '../../../src/client/index.ts';
+import { Worker } from '../../../src/worker/index.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 const cluster = await TestCluster.start(t, { workers: [] });

@@ -3,11 +3,11 @@
  * cannot starve it. Tasks that fit nowhere are parked, so that they do not hold up other tasks.
  */
 
-import { Worker } from '../../../src/worker/index.js';
-import { cli, environmentFor, TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import { Worker } from '../../../src/worker/index.ts';
+import { cli, environmentFor, TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -2,12 +2,12 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
-import { QuorateClient, Worker } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { sdkContract } from '../../support/sdk/contract.js';
+import { QuorateClient, Worker } from '../../../src/index.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { sdkContract } from '../../support/sdk/contract.ts';
 
 t.setTimeout(300_000);
 

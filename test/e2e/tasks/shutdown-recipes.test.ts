@@ -3,10 +3,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitFor } from '../../support/wait.js';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitFor } from '../../support/wait.ts';
 
 const FILES = [
   'docs/guides/frameworks.md',

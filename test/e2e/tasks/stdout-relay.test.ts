@@ -6,7 +6,7 @@
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import t from '../../support/exact-tap.js';
+import t from '../../support/exact-tap.ts';
 
 t.setTimeout(120_000);
 

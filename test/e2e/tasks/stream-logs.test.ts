@@ -1,9 +1,9 @@
 /** What `quorate logs` prints for a handler that emits, on a real worker. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -1,9 +1,9 @@
 /** The commands that change existing tasks, on a real cluster. */
 
-import { startCli, TestCluster } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import { startCli, TestCluster } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 

@@ -3,12 +3,12 @@ import { execFile } from 'node:child_process';
 import { chmodSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { QuorateClient, WorkflowView } from '../../../src/client/index.js';
-import { TestCluster, temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { containing } from '../../support/pattern.js';
-import { waitFor } from '../../support/wait.js';
+import type { QuorateClient, WorkflowView } from '../../../src/client/index.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
+import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 

@@ -6,13 +6,13 @@
  * `prune` returns how many backups it has deleted.
  */
 
-import { chooseBackup, describeLaterBackup, listBackups } from '../../../src/backups/catalog.js';
-import { createBackupName, toKey } from '../../../src/backups/layout.js';
-import { prune } from '../../../src/backups/retention.js';
-import { type BackupSource, DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import { createMemoryStore } from '../../support/backups/memory-store.js';
-import t from '../../support/exact-tap.js';
+import { chooseBackup, describeLaterBackup, listBackups } from '../../../src/backups/catalog.ts';
+import { createBackupName, toKey } from '../../../src/backups/layout.ts';
+import { prune } from '../../../src/backups/retention.ts';
+import { type BackupSource, DEFAULT_RETENTION } from '../../../src/model/backups/store.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import { createMemoryStore } from '../../support/backups/memory-store.ts';
+import t from '../../support/exact-tap.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

@@ -1,17 +1,17 @@
 /** A restore must not make a revoked token valid again, so a backup follows each revocation. */
 import { createReadStream, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { readBackupHeader } from '../../../src/manager/backups/file.js';
-import { scheduleBackups } from '../../../src/manager/backups/schedule.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { startFaultyProxy } from '../../support/backups/faulty-proxy.js';
-import { skipWithout, startStore } from '../../support/backups/stores.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { WAIT_MS, waitUntil } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { readBackupHeader } from '../../../src/manager/backups/file.ts';
+import { scheduleBackups } from '../../../src/manager/backups/schedule.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { startFaultyProxy } from '../../support/backups/faulty-proxy.ts';
+import { skipWithout, startStore } from '../../support/backups/stores.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { WAIT_MS, waitUntil } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -7,16 +7,16 @@
  * archives a volume's files while its service runs, instead of making a dump.
  */
 
-import { toRecipient } from '../../../src/backups/keys.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import type { Role } from '../../../src/model/access/credentials.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { describeRestorePlan } from '../../../src/protocol/text/volumes.js';
-import { STORE } from '../../support/backups/examples.js';
-import t from '../../support/exact-tap.js';
-import { VirtualCluster } from '../../support/manager/virtual-cluster.js';
-import { containing } from '../../support/pattern.js';
-import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { toRecipient } from '../../../src/backups/keys.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import type { Role } from '../../../src/model/access/credentials.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { describeRestorePlan } from '../../../src/protocol/text/volumes.ts';
+import { STORE } from '../../support/backups/examples.ts';
+import t from '../../support/exact-tap.ts';
+import { VirtualCluster } from '../../support/manager/virtual-cluster.ts';
+import { containing } from '../../support/pattern.ts';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const KEY = createRecoveryKey();
 const QUICK = { update: { minHealthyTime: 0 } };

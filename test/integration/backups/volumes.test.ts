@@ -8,13 +8,13 @@
  * either archives files (with `live`, even while they are written), or stores the output of a
  * `dump` command.
  */
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import type { Command } from '../../../src/model/command.js';
-import { nodeId, epoch as toEpoch } from '../../../src/model/ids.js';
-import type { VolumeStep } from '../../../src/protocol/backups/volume-schemas.js';
-import { STORE } from '../../support/backups/examples.js';
-import t from '../../support/exact-tap.js';
-import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { nodeId, epoch as toEpoch } from '../../../src/model/ids.ts';
+import type { VolumeStep } from '../../../src/protocol/backups/volume-schemas.ts';
+import { STORE } from '../../support/backups/examples.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const DB = { command: ['serve'], volumes: [{ name: 'db' }] };
 const LIVE = { live: true, every: '1m' };

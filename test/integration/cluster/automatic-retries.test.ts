@@ -1,7 +1,7 @@
 /** When the next attempt of a task, or the next try of a step, may start. */
-import type { Postponement } from '../../../src/model/tasks/attempts.js';
-import { item, submit } from '../../support/cluster/replicas.js';
-import { RetryStory, succeeded } from '../../support/cluster/retry-story.js';
+import type { Postponement } from '../../../src/model/tasks/attempts.ts';
+import { item, submit } from '../../support/cluster/replicas.ts';
+import { RetryStory, succeeded } from '../../support/cluster/retry-story.ts';
 import {
   A,
   type Entry,
@@ -10,8 +10,8 @@ import {
   putService,
   retry,
   setQueue,
-} from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const BACKOFF = { maxAttempts: 5, backoff: { delay: 100, maxDelay: 10_000, jitter: 0 } };
 

@@ -2,19 +2,19 @@
  * Which tasks a retry by filter selects, in which order, and what it decides just before each
  * command. The test names the matches itself. manager/api/bulk.test.ts has whole requests.
  */
-import { ANY_TASK } from '../../../src/cluster/queries/tasks/list.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import { findSlot } from '../../../src/cluster/state/tasks/finished.js';
-import type { Target } from '../../../src/manager/api/handlers/bulk/change.js';
-import { planRetry } from '../../../src/manager/api/handlers/bulk/retry.js';
-import type { Selection } from '../../../src/manager/api/handlers/bulk/selection.js';
-import { ANONYMOUS } from '../../../src/manager/shared/roles.js';
-import { toScope } from '../../../src/model/access/scope.js';
-import { type TaskId, taskId } from '../../../src/model/ids.js';
-import type { Task, TaskState } from '../../../src/model/task.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import { submit } from '../../support/cluster/replicas.js';
-import { begun, RetryStory } from '../../support/cluster/retry-story.js';
+import { ANY_TASK } from '../../../src/cluster/queries/tasks/list.ts';
+import { findTask } from '../../../src/cluster/queries/views.ts';
+import { findSlot } from '../../../src/cluster/state/tasks/finished.ts';
+import type { Target } from '../../../src/manager/api/handlers/bulk/change.ts';
+import { planRetry } from '../../../src/manager/api/handlers/bulk/retry.ts';
+import type { Selection } from '../../../src/manager/api/handlers/bulk/selection.ts';
+import { ANONYMOUS } from '../../../src/manager/shared/roles.ts';
+import { toScope } from '../../../src/model/access/scope.ts';
+import { type TaskId, taskId } from '../../../src/model/ids.ts';
+import type { Task, TaskState } from '../../../src/model/task.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import { submit } from '../../support/cluster/replicas.ts';
+import { begun, RetryStory } from '../../support/cluster/retry-story.ts';
 import {
   add,
   array,
@@ -26,8 +26,8 @@ import {
   setQueue,
   times,
   workflow,
-} from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 /** The counters of the state when the first call of a bulk retry arrives. */
 function getStart({ state }: RetryStory) {

@@ -6,18 +6,18 @@
  * is fewer than 60 packs, so 150 tasks in different packs take three batches.
  */
 import assert from 'node:assert/strict';
-import type { Command } from '../../../src/model/command.js';
-import { epoch, nodeId, session, taskId } from '../../../src/model/ids.js';
-import { withOptions } from '../../../src/model/tasks/spec.js';
+import type { Command } from '../../../src/model/command.ts';
+import { epoch, nodeId, session, taskId } from '../../../src/model/ids.ts';
+import { withOptions } from '../../../src/model/tasks/spec.ts';
 import {
   handler,
   NEWEST_VERSION,
   Replica,
   register,
   submit,
-} from '../../support/cluster/replicas.js';
-import { array, job } from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/replicas.ts';
+import { array, job } from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const COUNT = 150;
 const RUN = { run: { ...handler, input: 'x'.repeat(2000) } };

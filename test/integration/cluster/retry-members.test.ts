@@ -2,12 +2,12 @@
  * What the retry of a workflow, or of one member, runs again (docs/guides/workflows.md).
  * `drain` runs all that can run, lets the named tasks fail, and returns the ids in their order.
  */
-import type { CommandOf } from '../../../src/model/command.js';
-import { taskId } from '../../../src/model/ids.js';
-import type { FullSpec } from '../../../src/model/task.js';
-import { getTally, RETRY_GRACE_MS } from '../../../src/model/workflow.js';
-import { submit } from '../../support/cluster/replicas.js';
-import { after, RetryStory, succeeded, withContents } from '../../support/cluster/retry-story.js';
+import type { CommandOf } from '../../../src/model/command.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { FullSpec } from '../../../src/model/task.ts';
+import { getTally, RETRY_GRACE_MS } from '../../../src/model/workflow.ts';
+import { submit } from '../../support/cluster/replicas.ts';
+import { after, RetryStory, succeeded, withContents } from '../../support/cluster/retry-story.ts';
 import {
   add,
   array,
@@ -22,8 +22,8 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const ALLOWED = { allowFailure: true };
 /** A new story begins at 1,000,000. */

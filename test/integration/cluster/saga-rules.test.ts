@@ -3,9 +3,9 @@
  * other rule gives the same answer. The parent is `a`, and its first child is `w:0`.
  * refusals/sagas.test.ts compares cluster versions, and sdk/steps/sagas.test.ts has real handlers.
  */
-import type { CommandOf } from '../../../src/model/command.js';
-import { taskId } from '../../../src/model/ids.js';
-import { item, submit } from '../../support/cluster/replicas.js';
+import type { CommandOf } from '../../../src/model/command.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { item, submit } from '../../support/cluster/replicas.ts';
 import {
   begun,
   failed,
@@ -13,7 +13,7 @@ import {
   startChildren,
   succeeded,
   undoing,
-} from '../../support/cluster/retry-story.js';
+} from '../../support/cluster/retry-story.ts';
 import {
   A,
   cancel,
@@ -26,8 +26,8 @@ import {
   retry,
   setQueue,
   times,
-} from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const MINUTE_MS = 60_000;
 /** A minute after the beginning of a story. */

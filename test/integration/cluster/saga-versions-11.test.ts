@@ -1,8 +1,8 @@
 /** The rules for sagas that cluster version 11 has brought, each under the versions 10 and 11. */
-import { findTaskOrRemains } from '../../../src/cluster/queries/workflows/workflows.js';
-import { taskId } from '../../../src/model/ids.js';
-import { OLDEST_PEER_VERSION } from '../../../src/model/versions.js';
-import { RetryStory } from '../../support/cluster/retry-story.js';
+import { findTaskOrRemains } from '../../../src/cluster/queries/workflows/workflows.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { OLDEST_PEER_VERSION } from '../../../src/model/versions.ts';
+import { RetryStory } from '../../support/cluster/retry-story.ts';
 import {
   add,
   cancel,
@@ -12,8 +12,8 @@ import {
   job,
   retry,
   workflow,
-} from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const UNDOABLE: Entry = { kind: 'undoable', name: 'charge' };
 

@@ -1,12 +1,12 @@
 /** The rules for sagas that cluster version 10 has brought, each under both versions. */
-import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js';
-import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
-import { Records } from '../../../src/cluster/salvage/records.js';
-import { taskId } from '../../../src/model/ids.js';
-import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../src/model/versions.js';
-import { explain } from '../../../src/scheduler/explain/explain.js';
-import { submit } from '../../support/cluster/replicas.js';
-import { after, RetryStory, withContents } from '../../support/cluster/retry-story.js';
+import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
+import { reconcile } from '../../../src/cluster/salvage/reconcile.ts';
+import { Records } from '../../../src/cluster/salvage/records.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../src/model/versions.ts';
+import { explain } from '../../../src/scheduler/explain/explain.ts';
+import { submit } from '../../support/cluster/replicas.ts';
+import { after, RetryStory, withContents } from '../../support/cluster/retry-story.ts';
 import {
   A,
   add,
@@ -18,8 +18,8 @@ import {
   job,
   retry,
   workflow,
-} from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const UNDOABLE: Entry = { kind: 'undoable', name: 'charge' };
 const KEY = { unique: { key: 'seat', onConflict: 'ignore' } } as const;

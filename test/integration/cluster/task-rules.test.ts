@@ -1,13 +1,13 @@
 /** A task keeps the rules under which its history began, and avoids workers that lack them. */
-import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.js';
-import { acceptRulesVersion, chooseRulesVersion } from '../../../src/model/steps/task-rules.js';
-import { getUndoState, INVALID_RESULT } from '../../../src/model/steps/undo.js';
-import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../src/model/versions.js';
-import { explain } from '../../../src/scheduler/explain/explain.js';
-import { item, submit } from '../../support/cluster/replicas.js';
-import { RetryStory, succeeded } from '../../support/cluster/retry-story.js';
-import { A, assign, retry } from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
+import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
+import { acceptRulesVersion, chooseRulesVersion } from '../../../src/model/steps/task-rules.ts';
+import { getUndoState, INVALID_RESULT } from '../../../src/model/steps/undo.ts';
+import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../src/model/versions.ts';
+import { explain } from '../../../src/scheduler/explain/explain.ts';
+import { item, submit } from '../../support/cluster/replicas.ts';
+import { RetryStory, succeeded } from '../../support/cluster/retry-story.ts';
+import { A, assign, retry } from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
 
 const NEW_WORKER = { rulesVersion: 11 };
 const NEWEST = getNewestVersion(VERSIONS);

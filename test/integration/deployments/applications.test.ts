@@ -6,10 +6,10 @@
  * waits until a service is ready. The second argument of `apply` holds the flags of `quorate
  * apply`, and `source` is the file's path.
  */
-import { stateBytes } from '../../../src/cluster/state/usage.js';
-import type { ApplyResult } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { callerOf, idsOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { stateBytes } from '../../../src/cluster/state/usage.ts';
+import type { ApplyResult } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf, idsOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const base = { command: ['serve'], update: { minHealthyTime: 100 } };
 const db = { ...base, volumes: [{ name: 'data' }], ports: [{ name: 'sql', static: 5432 }] };

@@ -6,9 +6,9 @@
  * program `slow` never becomes healthy.
  */
 
-import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { idsOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { idsOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const update = { minHealthyTime: 500, maxFailures: 0 };
 const release = (tag: string, ...dependsOn: string[]) => ({

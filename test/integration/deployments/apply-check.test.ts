@@ -1,11 +1,11 @@
 /** `apply` finds what the state machine would reject before it changes anything. */
 
-import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { MAX_QUEUES } from '../../../src/model/queue.js';
-import { MAX_SERVICES } from '../../../src/model/service.js';
-import type { FieldPath, QuorateError } from '../../../src/protocol/errors.js';
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import { stateBytes } from '../../../src/cluster/state/usage.ts';
+import { MAX_QUEUES } from '../../../src/model/queue.ts';
+import { MAX_SERVICES } from '../../../src/model/service.ts';
+import type { FieldPath, QuorateError } from '../../../src/protocol/errors.ts';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const run = { type: 'exec', argv: ['true'] };
 const service = { command: ['serve'], replicas: 0 };

@@ -5,15 +5,15 @@
  * waits until a service is ready.
  */
 
-import { didYouMean } from '../../../src/protocol/did-you-mean.js';
-import t from '../../support/exact-tap.js';
+import { didYouMean } from '../../../src/protocol/did-you-mean.ts';
+import t from '../../support/exact-tap.ts';
 import {
   callerOf,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const db = { image: 'db', update: { minHealthyTime: 100 } };
 const web = { ...db, image: 'web', dependsOn: ['db'] };

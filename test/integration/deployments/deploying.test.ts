@@ -10,9 +10,9 @@ import {
   Shop,
   scheduled,
   UPDATE,
-} from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+} from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const PORT = { ports: [{ name: 'main', static: 8000 }] };
 

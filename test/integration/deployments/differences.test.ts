@@ -1,10 +1,10 @@
 /** What `apply` and the list of versions show: only what differs, as it would be typed. */
 
-import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
-import { formatDifference } from '../../../src/model/text/differences.js';
-import { encodeValue } from '../../../src/shared/payload.js';
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.ts';
+import { formatDifference } from '../../../src/model/text/differences.ts';
+import { encodeValue } from '../../../src/shared/payload.ts';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 async function applyAndDiff(cluster: ServiceCluster, body: object): Promise<string[]> {
   const { changes } = await cluster.call('apply', { body });

@@ -3,9 +3,9 @@
  * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
-import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.js';
-import { getVersion } from '../../../src/model/service.js';
-import { must } from '../../../src/model/util/invariant.js';
+import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.ts';
+import { getVersion } from '../../../src/model/service.ts';
+import { must } from '../../../src/model/util/invariant.ts';
 import {
   allAt,
   MIGRATES,
@@ -14,10 +14,10 @@ import {
   runs,
   scheduled,
   UPDATE,
-} from '../../support/deployments/shop.js';
-import { EXCLUSIVE, NO_SURGE, PORT } from '../../support/deployments/situations.js';
-import { database, file, StateShop } from '../../support/deployments/state-shop.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/deployments/shop.ts';
+import { EXCLUSIVE, NO_SURGE, PORT } from '../../support/deployments/situations.ts';
+import { database, file, StateShop } from '../../support/deployments/state-shop.ts';
+import t from '../../support/exact-tap.ts';
 
 const handled = (name: string) => ({
   every: '1h',

@@ -11,16 +11,16 @@ import {
   runs,
   scheduled,
   UPDATE,
-} from '../../support/deployments/shop.js';
+} from '../../support/deployments/shop.ts';
 import {
   countsCrash,
   countsCrashNow,
   openWithBrokenMail,
   PORT,
   WITH_KEY,
-} from '../../support/deployments/situations.js';
-import { database, file, StateShop } from '../../support/deployments/state-shop.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/deployments/situations.ts';
+import { database, file, StateShop } from '../../support/deployments/state-shop.ts';
+import t from '../../support/exact-tap.ts';
 
 t.test('9: a service of which only the settings have changed keeps its instances', async (t) => {
   const shop = await StateShop.open(release('v1'));

@@ -3,10 +3,10 @@
  * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
-import { allAt, PRUNE, release, runs, scheduled, UPDATE } from '../../support/deployments/shop.js';
-import { openInRollback, openStuck, PORT, STUCK } from '../../support/deployments/situations.js';
-import { database, file, StateShop } from '../../support/deployments/state-shop.js';
-import t from '../../support/exact-tap.js';
+import { allAt, PRUNE, release, runs, scheduled, UPDATE } from '../../support/deployments/shop.ts';
+import { openInRollback, openStuck, PORT, STUCK } from '../../support/deployments/situations.ts';
+import { database, file, StateShop } from '../../support/deployments/state-shop.ts';
+import t from '../../support/exact-tap.ts';
 
 t.test('16: a file joins even if its pruned service has already stopped', async (t) => {
   const shop = await StateShop.open(file({ old: runs('v1', PORT) }));

@@ -3,8 +3,8 @@
  * unit/cluster/commands/deployments/rules.test.ts has the main case of each row.
  */
 
-import { listRollbackTargets } from '../../../src/model/deployment.js';
-import { scheduleId } from '../../../src/model/ids.js';
+import { listRollbackTargets } from '../../../src/model/deployment.ts';
+import { scheduleId } from '../../../src/model/ids.ts';
 import {
   allAt,
   DATA,
@@ -14,10 +14,10 @@ import {
   runs,
   SHOP,
   scheduled,
-} from '../../support/deployments/shop.js';
-import { database, file, StateShop } from '../../support/deployments/state-shop.js';
-import t from '../../support/exact-tap.js';
-import { callerOf } from '../../support/services/service-cluster.js';
+} from '../../support/deployments/shop.ts';
+import { database, file, StateShop } from '../../support/deployments/state-shop.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf } from '../../support/services/service-cluster.ts';
 
 const secrets = ['KEY'];
 const HOUR = 3_600_000;

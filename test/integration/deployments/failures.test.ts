@@ -1,9 +1,9 @@
 /** What runs after a deployment has failed, or was disturbed. shop.ts explains the helpers. */
 
-import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
-import { Records } from '../../../src/cluster/salvage/records.js';
-import type { Schedule } from '../../../src/model/schedule.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { reconcile } from '../../../src/cluster/salvage/reconcile.ts';
+import { Records } from '../../../src/cluster/salvage/records.ts';
+import type { Schedule } from '../../../src/model/schedule.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
 import {
   allAt,
   DATA,
@@ -15,8 +15,8 @@ import {
   Shop,
   scheduled,
   UPDATE,
-} from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
+} from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
 
 const USES_KEY = { secrets: ['KEY'] };
 const crashesAfter = (name: string): ServiceDefinition => runs('crash', { dependsOn: [name] });

@@ -1,6 +1,6 @@
 /** The web server has completed its rollout, and crashes while the deployment is still going on. */
 
-import type { Manifest } from '../../../src/protocol/schemas/services.js';
+import type { Manifest } from '../../../src/protocol/schemas/services.ts';
 import {
   allAt,
   DATA,
@@ -9,9 +9,9 @@ import {
   runs,
   Shop,
   UPDATE,
-} from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { firstIdOf } from '../../support/services/service-cluster.js';
+} from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { firstIdOf } from '../../support/services/service-cluster.ts';
 
 /** The worker's rollout takes a minute. */
 const slowly = (program: string, services: Manifest['services'] = {}) =>

@@ -1,7 +1,7 @@
 /** A migration that needs a waiting service, or needs the old workers to be gone. */
 
-import { must } from '../../../src/model/util/invariant.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
 import {
   allAt,
   DATA,
@@ -10,9 +10,9 @@ import {
   runs,
   SHOP,
   Shop,
-} from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { callerOf } from '../../support/services/service-cluster.js';
+} from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf } from '../../support/services/service-cluster.ts';
 
 const file = (worker: ServiceDefinition, web: ServiceDefinition = MIGRATES) =>
   release('v2', { web: runs('v2', web), worker: runs('v2', worker) });

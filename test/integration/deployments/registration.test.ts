@@ -1,20 +1,20 @@
 /** A rollout waits for the workers in its instances, and warns about their handlers. */
 
-import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
+import { listProbationRemarks } from '../../../src/cli/commands/rollout.ts';
 import {
   findInstanceOf,
   listServiceWorkers,
-} from '../../../src/cluster/queries/services/instance-workers.js';
-import { computeFailingQueueAlerts } from '../../../src/manager/alerts/queues.js';
-import { toScope } from '../../../src/model/access/scope.js';
-import { nodeId } from '../../../src/model/ids.js';
-import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { DATA, runs, Shop, UPDATE } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { toAlertQuery } from '../../support/manager/alert-query.js';
-import { callerOf } from '../../support/services/service-cluster.js';
+} from '../../../src/cluster/queries/services/instance-workers.ts';
+import { computeFailingQueueAlerts } from '../../../src/manager/alerts/queues.ts';
+import { toScope } from '../../../src/model/access/scope.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { DATA, runs, Shop, UPDATE } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { toAlertQuery } from '../../support/manager/alert-query.ts';
+import { callerOf } from '../../support/services/service-cluster.ts';
 
 const SHORT = { ...UPDATE, healthyDeadline: 2000, progressDeadline: 6000 };
 

@@ -1,9 +1,9 @@
 /** The rollback of an application, and its history. shop.ts explains the helpers. */
 
-import { toWallTime } from '../../../src/model/dates.js';
-import { getVersion } from '../../../src/model/service.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { Manifest } from '../../../src/protocol/schemas/services.js';
+import { toWallTime } from '../../../src/model/dates.ts';
+import { getVersion } from '../../../src/model/service.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { Manifest } from '../../../src/protocol/schemas/services.ts';
 import {
   allAt,
   DATA,
@@ -15,9 +15,9 @@ import {
   SHOP,
   Shop,
   scheduled,
-} from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { callerOf } from '../../support/services/service-cluster.js';
+} from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf } from '../../support/services/service-cluster.ts';
 
 const WEB = { params: { id: 'shop.web' } };
 const REPORT = { params: { id: 'shop.report' } };

@@ -1,14 +1,14 @@
 /** A salvage that has lost the cluster's version must not replay the log under older rules. */
-import { logIndex } from '../../../raft/ids.js';
-import { META_KEY } from '../../../src/cluster/codec/records.js';
-import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
-import { scheduleId } from '../../../src/model/ids.js';
-import { OLDEST_DATA_VERSION } from '../../../src/model/versions.js';
-import type { Remains } from '../../../storage/salvage.js';
-import { PRUNE, release, runs, Shop } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { VirtualCluster } from '../../support/manager/virtual-cluster.js';
+import { logIndex } from '../../../raft/ids.ts';
+import { META_KEY } from '../../../src/cluster/codec/records.ts';
+import { decodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import { salvageState } from '../../../src/manager/bootstrap/salvage-state.ts';
+import { scheduleId } from '../../../src/model/ids.ts';
+import { OLDEST_DATA_VERSION } from '../../../src/model/versions.ts';
+import type { Remains } from '../../../storage/salvage.ts';
+import { PRUNE, release, runs, Shop } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { VirtualCluster } from '../../support/manager/virtual-cluster.ts';
 
 /** The disk of a leader whose unfinished deployment will prune the schedule `shop.report`. */
 async function readDisk() {

@@ -1,8 +1,8 @@
 /** A deployment holds back a schedule whose handler it changes. */
 
-import type { Manifest } from '../../../src/protocol/schemas/services.js';
-import { MIGRATES, runs, Shop } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
+import type { Manifest } from '../../../src/protocol/schemas/services.ts';
+import { MIGRATES, runs, Shop } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
 
 const handler = (name: string, input = 1) => ({ run: { type: 'handler' as const, name, input } });
 const PROGRAM = { run: { type: 'exec' as const, argv: ['report'] } };

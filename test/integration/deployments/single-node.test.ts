@@ -5,10 +5,10 @@
  * waits until all replicas of a service are available. `join(node, zone, slots)` registers a
  * worker, or registers it again. `kill` makes a worker fall silent.
  */
-import type { Service } from '../../../src/model/service.js';
-import { planService } from '../../../src/scheduler/services/reconcile.js';
-import t from '../../support/exact-tap.js';
-import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { Service } from '../../../src/model/service.ts';
+import { planService } from '../../../src/scheduler/services/reconcile.ts';
+import t from '../../support/exact-tap.ts';
+import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const service = { command: ['serve'], update: { minHealthyTime: 0 } };
 const db = { ...service, volumes: [{ name: 'data' }] };

@@ -1,7 +1,7 @@
 /** Old code never returns to data that newer code has opened. shop.ts explains the helpers. */
 
-import { allAt, DATA, keptOf, PRUNE, release, runs, Shop } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
+import { allAt, DATA, keptOf, PRUNE, release, runs, Shop } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
 
 const withDatabase = (name: string, program: string) =>
   release(program, { [name]: runs(program, DATA) });

@@ -1,7 +1,7 @@
 /** `services rollback` after a fix has superseded a version that had served on one instance. */
 
-import { runs, Shop, UPDATE } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
+import { runs, Shop, UPDATE } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
 
 const file = (program: string, fields = {}) => ({
   services: {

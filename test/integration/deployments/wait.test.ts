@@ -1,11 +1,11 @@
 /** How the SDK waits for a deployment. shop.ts explains the helpers. */
 
-import { waitForDeployment } from '../../../src/client/services/deployment.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import type { DeploymentView } from '../../../src/protocol/schemas/deployments.js';
-import { release, runs, Shop } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { waitForDeployment } from '../../../src/client/services/deployment.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import type { DeploymentView } from '../../../src/protocol/schemas/deployments.ts';
+import { release, runs, Shop } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 /** Waits for two seconds, and gets these responses in turn. The last response is repeated. */
 async function waitWith(...responses: (DeploymentView | Error)[]): Promise<DeploymentView> {

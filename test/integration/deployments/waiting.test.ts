@@ -1,8 +1,8 @@
 /** Which services wait for a migration, and that no wait keeps a good file from being deployed. */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { MIGRATES, PRUNE, runs, Shop, UPDATE } from '../../support/deployments/shop.js';
-import t from '../../support/exact-tap.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { MIGRATES, PRUNE, runs, Shop, UPDATE } from '../../support/deployments/shop.ts';
+import t from '../../support/exact-tap.ts';
 
 const container = (image: string, fields: ServiceDefinition = {}): ServiceDefinition => ({
   image,

@@ -3,13 +3,13 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { Worker } from '../../../src/index.js';
-import { type Clock, systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import t from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { createWait } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { Worker } from '../../../src/index.ts';
+import { type Clock, systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import t from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { createWait } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 const waitUntil = createWait({ everyMs: 100 });

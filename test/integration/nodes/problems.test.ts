@@ -1,8 +1,8 @@
 /** Problems that a worker declares when it registers, and the alerts and warnings that follow. */
-import { toLeftoverName, type VolumeRef } from '../../../src/model/volume.js';
-import { limitsMemory } from '../../../src/worker/executors/docker/client.js';
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import { toLeftoverName, type VolumeRef } from '../../../src/model/volume.ts';
+import { limitsMemory } from '../../../src/worker/executors/docker/client.ts';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const listAlerts = async (cluster: ServiceCluster) =>
   (await cluster.call('getAlerts')).alerts.map(({ code, subject }) => `${code} ${subject}`);

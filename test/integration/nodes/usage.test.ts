@@ -3,8 +3,8 @@
  *
  * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time.
  */
-import t from '../../support/exact-tap.js';
-import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import t from '../../support/exact-tap.ts';
+import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const usageWithFreeMiB = (freeMiB: number) => ({
   cpuMillis: 500,

@@ -1,8 +1,8 @@
 /** Broken versions are rolled back, and no job fails (src/model/services/probation.ts). */
 
-import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
-import { batched } from '../../../src/worker/executors/handler/batches/batched.js';
-import t from '../../support/exact-tap.js';
+import { listProbationRemarks } from '../../../src/cli/commands/rollout.ts';
+import { batched } from '../../../src/worker/executors/handler/batches/batched.ts';
+import t from '../../support/exact-tap.ts';
 import {
   type Fleet,
   type FleetOptions,
@@ -11,8 +11,8 @@ import {
   openFleet,
   throws,
   works,
-} from '../../support/probation/fleet.js';
-import { slow } from '../../support/slow.js';
+} from '../../support/probation/fleet.ts';
+import { slow } from '../../support/slow.ts';
 
 const SITUATIONS: Record<
   string,

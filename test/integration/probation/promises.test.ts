@@ -1,11 +1,11 @@
 /** Good releases go through, and probation changes no promise (src/model/services/probation.ts). */
 
 import { z } from 'zod';
-import { hasFailedOnNew } from '../../../src/model/services/probation.js';
-import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
-import t from '../../support/exact-tap.js';
-import { type Fleet, MAILERS, openFleet, throws, works } from '../../support/probation/fleet.js';
-import { slow } from '../../support/slow.js';
+import { hasFailedOnNew } from '../../../src/model/services/probation.ts';
+import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.ts';
+import t from '../../support/exact-tap.ts';
+import { type Fleet, MAILERS, openFleet, throws, works } from '../../support/probation/fleet.ts';
+import { slow } from '../../support/slow.ts';
 
 const OFF = { update: { probation: false } };
 /** Two replicas need `minHealthyTime` each, and a moment to start and to stop. */

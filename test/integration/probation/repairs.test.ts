@@ -1,11 +1,11 @@
 /** The old version may be the broken version (src/model/services/probation.ts). */
 
 import assert from 'node:assert/strict';
-import { hashString } from '../../../src/cluster/state/util/id-hash.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { type Fleet, type FleetOptions, openFleet, throws } from '../../support/probation/fleet.js';
+import { hashString } from '../../../src/cluster/state/util/id-hash.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { type Fleet, type FleetOptions, openFleet, throws } from '../../support/probation/fleet.ts';
 
 type Shape = (code: () => unknown, context: HandlerContext) => unknown;
 

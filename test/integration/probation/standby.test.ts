@@ -1,17 +1,17 @@
 /** In the rollback of an application, the last outgoing worker waits for the web server. */
 import { z } from 'zod';
-import { findOutgoingSubmitter } from '../../../src/cluster/queries/services/standby-workers.js';
-import type { Handlers } from '../../../src/protocol/handlers.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t, { type Test } from '../../support/exact-tap.js';
+import { findOutgoingSubmitter } from '../../../src/cluster/queries/services/standby-workers.ts';
+import type { Handlers } from '../../../src/protocol/handlers.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
 import {
   type Fleet,
   type FleetOptions,
   openFleet,
   throws,
   works,
-} from '../../support/probation/fleet.js';
-import { slow } from '../../support/slow.js';
+} from '../../support/probation/fleet.ts';
+import { slow } from '../../support/slow.ts';
 
 const QUICK = { update: { minHealthyTime: 500 } };
 const WORKS = { mail: works };

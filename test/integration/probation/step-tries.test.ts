@@ -1,9 +1,9 @@
 /** On which version each try of a failing step runs (src/model/services/probation.ts). */
 
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { openFleet } from '../../support/probation/fleet.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { openFleet } from '../../support/probation/fleet.ts';
 
 /** Runs one task, whose step always fails on version 2. Returns the version of each try. */
 async function listTries(t: Test, maxAttempts: number, isFinal = (_tries: number) => false) {

@@ -1,15 +1,15 @@
 /** Probation of handlers with steps (src/model/services/probation.ts). */
 
-import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.js';
-import t from '../../support/exact-tap.js';
+import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.ts';
+import t from '../../support/exact-tap.ts';
 import {
   type Fleet,
   getVerdictMs,
   openFleet,
   throws,
   works,
-} from '../../support/probation/fleet.js';
-import { slow } from '../../support/slow.js';
+} from '../../support/probation/fleet.ts';
+import { slow } from '../../support/slow.ts';
 
 interface OrderOptions {
   readonly step?: StepOptions;

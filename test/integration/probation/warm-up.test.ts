@@ -1,7 +1,7 @@
 /** A cold process is not a bad version (src/model/services/probation.ts). */
 
-import t, { type Test } from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
 import {
   type Fleet,
   type FleetOptions,
@@ -9,8 +9,8 @@ import {
   openFleet,
   throws,
   works,
-} from '../../support/probation/fleet.js';
-import { slow } from '../../support/slow.js';
+} from '../../support/probation/fleet.ts';
+import { slow } from '../../support/slow.ts';
 
 /** Calls on the new version fail for `coldMs` after its first call, and then run `mail`. */
 async function openColdFleet(

@@ -1,8 +1,8 @@
 /** Reads the published queries from the files that users get. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { DASHBOARD, RULES } from '../../support/metric-rules.js';
-import { packageRoot } from '../../support/package-root.js';
+import { DASHBOARD, RULES } from '../../support/metric-rules.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 export interface Panel {
   readonly type: string;

@@ -11,24 +11,24 @@
 import { execFileSync } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { Worker } from '../../../src/worker/worker.js';
-import { STORE } from '../../support/backups/examples.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { freePort } from '../../support/manager/process-helpers.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import { STORE } from '../../support/backups/examples.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
 import {
   running,
   type VirtualClusterOptions,
   type VirtualManager,
-} from '../../support/manager/virtual-cluster.js';
-import { waitUntil } from '../../support/wait.js';
-import { panels } from './published.js';
-import { Recording, SCRAPE_MS, type Target, untested } from './recording.js';
-import { JOB, ScrapedCluster } from './scraped-cluster.js';
+} from '../../support/manager/virtual-cluster.ts';
+import { waitUntil } from '../../support/wait.ts';
+import { panels } from './published.ts';
+import { Recording, SCRAPE_MS, type Target, untested } from './recording.ts';
+import { JOB, ScrapedCluster } from './scraped-cluster.ts';
 
 t.setTimeout(0);
 

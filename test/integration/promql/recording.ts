@@ -1,9 +1,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { temporary } from '../../support/e2e/cluster.js';
-import type { Test } from '../../support/exact-tap.js';
-import { promtool } from '../../support/metric-rules.js';
-import { alerts, queries, rules } from './published.js';
+import { temporary } from '../../support/e2e/cluster.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { promtool } from '../../support/metric-rules.ts';
+import { alerts, queries, rules } from './published.ts';
 
 export const SCRAPE_MS = 30_000;
 

@@ -1,18 +1,18 @@
-import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
-import { Replies } from '../../../src/manager/api/http/replies.js';
-import { LocalServer } from '../../../src/manager/api/local.js';
-import { createMetrics } from '../../../src/manager/metrics/create-metrics.js';
-import type { Replica } from '../../../src/manager/replica/replica.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import { silentLogger } from '../../../src/shared/logger.js';
+import { BodyBudget } from '../../../src/manager/api/http/body-budget.ts';
+import { Replies } from '../../../src/manager/api/http/replies.ts';
+import { LocalServer } from '../../../src/manager/api/local.ts';
+import { createMetrics } from '../../../src/manager/metrics/create-metrics.ts';
+import type { Replica } from '../../../src/manager/replica/replica.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
 import {
   VirtualCluster,
   type VirtualClusterOptions,
   type VirtualManager,
-} from '../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
-import { Recording, SCRAPE_MS } from './recording.js';
+} from '../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
+import { Recording, SCRAPE_MS } from './recording.ts';
 
 export const JOB = { run: { type: 'handler', name: 'work' } } as const;
 

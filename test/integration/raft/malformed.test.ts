@@ -13,12 +13,12 @@ import {
   Raft,
   type RaftInit,
   type RaftOptions,
-} from '../../../raft/index.js';
-import { getNumbers } from '../../simulation/model-check/core.js';
-import t from '../../support/exact-tap.js';
-import { change, configurationOf, ids, target } from '../../support/raft/membership-helpers.js';
-import { entry, OPTIONS, text } from '../../support/raft/network.js';
-import { initOf, Solo } from '../../support/raft/solo.js';
+} from '../../../raft/index.ts';
+import { getNumbers } from '../../simulation/model-check/core.ts';
+import t from '../../support/exact-tap.ts';
+import { change, configurationOf, ids, target } from '../../support/raft/membership-helpers.ts';
+import { entry, OPTIONS, text } from '../../support/raft/network.ts';
+import { initOf, Solo } from '../../support/raft/solo.ts';
 
 /** A valid message of each type, from another member to server 1. */
 const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } = {

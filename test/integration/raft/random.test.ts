@@ -7,8 +7,8 @@
  * applied entries.
  */
 
-import type { RaftOptions } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
+import type { RaftOptions } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
 import {
   Network,
   type NetworkSettings,
@@ -16,7 +16,7 @@ import {
   type Server,
   sid,
   voters,
-} from '../../support/raft/network.js';
+} from '../../support/raft/network.ts';
 
 const ELECTION_TICKS = 6;
 const SMALL_LIMITS: Partial<RaftOptions> = {

@@ -1,5 +1,5 @@
 /** A node that fails everything, and the bad inputs and outages that look like one. */
-import { type Application, range, type Scenario } from './scenario.js';
+import { type Application, range, type Scenario } from './scenario.ts';
 
 /** Starts workers for videos of ten minutes, and for backups that take as long as their input says. */
 function startEncoders(

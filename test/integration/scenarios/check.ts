@@ -1,6 +1,6 @@
-import type { Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { getBound, type Play, playScenario } from './scenario.js';
+import type { Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { getBound, type Play, playScenario } from './scenario.ts';
 
 /** Checks that each figure is within its bound. */
 export async function checkPlay(t: Test, play: Play): Promise<void> {

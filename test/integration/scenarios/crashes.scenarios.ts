@@ -1,5 +1,5 @@
 /** A worker whose process dies of something other than its jobs, and is started again. */
-import { type Application, range, type Scenario } from './scenario.js';
+import { type Application, range, type Scenario } from './scenario.ts';
 
 async function crashDuringReports(
   { cluster, client, startWorkers, crash, finish }: Application,

@@ -1,7 +1,7 @@
 /** Releases of a whole application, with schedules, migrations and crashes (releases.ts). */
-import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { type Program, Releases } from './releases.js';
-import { type Figures, range, type Scenario } from './scenario.js';
+import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { type Program, Releases } from './releases.ts';
+import { type Figures, range, type Scenario } from './scenario.ts';
 
 const NO_LOADS = 'the workers are fake, and the loads do not change them';
 const MIGRATES = { beforeRollout: { command: ['migrate'] } };

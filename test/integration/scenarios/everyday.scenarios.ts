@@ -1,7 +1,7 @@
 /** Background jobs of a web application, with default options wherever a user would keep them. */
 import { Mutex } from 'async-mutex';
 import { z } from 'zod';
-import { range, type Scenario } from './scenario.js';
+import { range, type Scenario } from './scenario.ts';
 
 export const scenarios: Scenario[] = [
   {

@@ -5,7 +5,7 @@
  * program that counts something at its end calls `finish` first. In `under`, a scenario gives other
  * bounds for a load, including bounds for times, or says why that load has no meaning.
  */
-import type { Application, WorkerOptions } from './scenario.js';
+import type { Application, WorkerOptions } from './scenario.ts';
 
 /** Runs before each worker starts, and returns the options that the worker gets. */
 type Prepare = (app: Application, options: WorkerOptions) => Promise<WorkerOptions>;

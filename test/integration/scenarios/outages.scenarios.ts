@@ -1,7 +1,7 @@
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { importServiceCluster } from '../../support/import-built.js';
-import type * as Helpers from '../../support/services/service-cluster.js';
-import type { Figures, Scenario } from './scenario.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { importServiceCluster } from '../../support/import-built.ts';
+import type * as Helpers from '../../support/services/service-cluster.ts';
+import type { Figures, Scenario } from './scenario.ts';
 
 type Cluster = Helpers.ServiceCluster;
 /** Something that happens to the first old instance, or to its node. */

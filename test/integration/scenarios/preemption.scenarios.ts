@@ -1,5 +1,5 @@
 /** Long batch jobs and an urgent task on the same worker. */
-import { type Application, range, type Scenario } from './scenario.js';
+import { type Application, range, type Scenario } from './scenario.ts';
 
 async function runBatch({ sdk, cluster, client, effect, startWorkers, finish }: Application) {
   const handlers = sdk.defineHandlers({

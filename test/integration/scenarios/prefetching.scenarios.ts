@@ -2,7 +2,7 @@
  * Backlogs of quick tasks, for which workers prefetch. No handler can block the event loop in virtual
  * time, so ../../e2e/tasks/prefetch.test.ts plays that case with real processes.
  */
-import { type Application, range, type Scenario } from './scenario.js';
+import { type Application, range, type Scenario } from './scenario.ts';
 
 const ONE_SLOT = { capacity: { slots: 1 } };
 

@@ -1,8 +1,8 @@
 /** Releases of a worker service with two replicas and default settings, while jobs arrive. */
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { type Application, type Figures, range, type Scenario } from './scenario.js';
-import { type JobOptions, type Program, Shop } from './shop.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { type Application, type Figures, range, type Scenario } from './scenario.ts';
+import { type JobOptions, type Program, Shop } from './shop.ts';
 
 const JOBS_PER_SECOND = 2;
 /** Two replicas are replaced in about 21 s. A cold worker may delay that. */

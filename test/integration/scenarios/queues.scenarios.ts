@@ -1,5 +1,5 @@
 /** Rate limits, single attempts, the order of a group, and unique keys. */
-import { type Application, range, type Scenario } from './scenario.js';
+import { type Application, range, type Scenario } from './scenario.ts';
 
 /** Counts the sorted `times` that exceed a rate limit of `max` in any `perMs`. */
 const countExcess = (times: number[], max: number, perMs: number): number =>

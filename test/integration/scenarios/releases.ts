@@ -1,7 +1,7 @@
-import type { Manifest } from '../../../src/protocol/schemas/services.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { importServiceCluster } from '../../support/import-built.js';
-import type * as Helpers from '../../support/services/service-cluster.js';
+import type { Manifest } from '../../../src/protocol/schemas/services.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { importServiceCluster } from '../../support/import-built.ts';
+import type * as Helpers from '../../support/services/service-cluster.ts';
 
 /** A program without a description runs until it is stopped. */
 export interface Program {

@@ -1,5 +1,5 @@
 /** Operators retry dead letters in bulk, among which are parents and their children. */
-import { range, type Scenario } from './scenario.js';
+import { range, type Scenario } from './scenario.ts';
 
 export const scenarios: Scenario[] = [
   ...(['fails too', 'refunds', 'sends an alert'] as const).map(

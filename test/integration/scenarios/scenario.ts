@@ -13,10 +13,10 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type * as Sdk from '../../../src/index.js';
-import type * as Testing from '../../../src/testing/index.js';
-import type { WorkerIdentity } from '../../../src/worker/identity.js';
-import { BACKLOG_QUEUE, LOADS, type Load, STARTS_AT } from './loads.js';
+import type * as Sdk from '../../../src/index.ts';
+import type * as Testing from '../../../src/testing/index.ts';
+import type { WorkerIdentity } from '../../../src/worker/identity.ts';
+import { BACKLOG_QUEUE, LOADS, type Load, STARTS_AT } from './loads.ts';
 
 /** Lower is better for each figure. */
 export type Figures = Readonly<Record<string, number>>;

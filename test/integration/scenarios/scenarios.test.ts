@@ -3,8 +3,8 @@
  *
  * A scenario measures some figures, and `checkPlay` asserts that each is within its bound.
  */
-import t from '../../support/exact-tap.js';
-import { checkPlay } from './check.js';
-import { loadScenarios } from './scenario.js';
+import t from '../../support/exact-tap.ts';
+import { checkPlay } from './check.ts';
+import { loadScenarios } from './scenario.ts';
 
 for (const scenario of await loadScenarios()) t.test(scenario.name, (t) => checkPlay(t, scenario));

@@ -3,16 +3,16 @@
  * processes are fake: when the machine is told to run a program such as `v1`, the shop starts a
  * worker with the handlers of that program.
  */
-import type { Worker } from '../../../src/index.js';
-import type { Handlers } from '../../../src/protocol/handlers.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import type { Worker } from '../../../src/index.ts';
+import type { Handlers } from '../../../src/protocol/handlers.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
-} from '../../../src/worker/executors/executor.js';
-import type { Application } from './scenario.js';
+} from '../../../src/worker/executors/executor.ts';
+import type { Application } from './scenario.ts';
 
 const STEP_MS = 250;
 const MAX_WAIT_MS = 600_000;

@@ -1,6 +1,6 @@
 /** What a `catch` sees while its step is retried, and who waits for the slot that the step keeps. */
 import pLimit from 'p-limit';
-import { type Application, range, type Scenario } from './scenario.js';
+import { type Application, range, type Scenario } from './scenario.ts';
 
 const WHY = 'a step keeps its slot for a minute of backoffs, so that no catch sees a suspension';
 

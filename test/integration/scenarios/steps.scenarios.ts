@@ -1,6 +1,6 @@
 /** Handlers with steps, beside limiters, HTTP clients and services that fail or hang. */
 import pLimit from 'p-limit';
-import { range, type Scenario } from './scenario.js';
+import { range, type Scenario } from './scenario.ts';
 
 const hang = (signal: AbortSignal): Promise<never> =>
   new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));

@@ -1,5 +1,5 @@
 /** Tasks that wait for a long time, in a cluster with little memory. */
-import { range, type Scenario } from './scenario.js';
+import { range, type Scenario } from './scenario.ts';
 
 const sendReminders = (count: number): Scenario => ({
   name: `${count} reminders of 2 KB in a state of 2 MiB, and one customer cancels`,

@@ -2,9 +2,9 @@
  * How the groups of one queue take turns. A group that had no waiting task gets the next free slot,
  * but groups with a backlog do not starve. The group '' stands for tasks without a group.
  */
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { loadBuild, ReplayCluster } from '../../support/scheduler/cluster.ts';
 
 // `ReplayCluster` runs the state machine and scheduler of any build. Here it is the current one.
 const build = await loadBuild(packageRoot());

@@ -7,20 +7,20 @@
  * exact: they only lie far below the cost of a scan.
  */
 import assert from 'node:assert/strict';
-import type { Command } from '../../../src/model/command.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import type { Constraint } from '../../../src/model/task.js';
-import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
-import { TaskOrder } from '../../../src/scheduler/order/order.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { checkNothingCanStart } from '../../simulation/checkers/placement.js';
-import { bare, item, register, submit } from '../../support/cluster/replicas.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { gpuNode, loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
-import { createBacklog, runUnrelated } from '../../support/scheduler/cost.js';
-import { seededRandom } from '../../support/seeded-random.js';
-import { slow } from '../../support/slow.js';
+import type { Command } from '../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../src/model/ids.ts';
+import type { Constraint } from '../../../src/model/task.ts';
+import { InFlight } from '../../../src/scheduler/in-flight/in-flight.ts';
+import { TaskOrder } from '../../../src/scheduler/order/order.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { checkNothingCanStart } from '../../simulation/checkers/placement.ts';
+import { bare, item, register, submit } from '../../support/cluster/replicas.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { gpuNode, loadBuild, ReplayCluster } from '../../support/scheduler/cluster.ts';
+import { createBacklog, runUnrelated } from '../../support/scheduler/cost.ts';
+import { seededRandom } from '../../support/seeded-random.ts';
+import { slow } from '../../support/slow.ts';
 
 const build = await loadBuild(packageRoot());
 const labelIn = (label: string, ...values: string[]): Constraint[] => [

@@ -4,22 +4,22 @@
  */
 
 import assert from 'node:assert/strict';
-import { canPlace } from '../../../src/cluster/state/nodes/placement.js';
-import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { Command } from '../../../src/model/command.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { chooseVictims, sumLoss } from '../../../src/scheduler/capacity/preemption-victims.js';
-import { explain } from '../../../src/scheduler/explain/explain.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { watchPasses } from '../../simulation/checkers/placement.js';
-import { getLaterLoad, isBeingStopped, mayStop } from '../../simulation/checkers/preemption.js';
-import { bare, Cluster, item, register, submit } from '../../support/cluster/replicas.js';
-import { assign, cancel, type Options, setQueue } from '../../support/cluster/story.js';
-import t from '../../support/exact-tap.js';
-import { seededRandom } from '../../support/seeded-random.js';
-import { isQuick } from '../../support/slow.js';
+import { canPlace } from '../../../src/cluster/state/nodes/placement.ts';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { chooseVictims, sumLoss } from '../../../src/scheduler/capacity/preemption-victims.ts';
+import { explain } from '../../../src/scheduler/explain/explain.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { watchPasses } from '../../simulation/checkers/placement.ts';
+import { getLaterLoad, isBeingStopped, mayStop } from '../../simulation/checkers/preemption.ts';
+import { bare, Cluster, item, register, submit } from '../../support/cluster/replicas.ts';
+import { assign, cancel, type Options, setQueue } from '../../support/cluster/story.ts';
+import t from '../../support/exact-tap.ts';
+import { seededRandom } from '../../support/seeded-random.ts';
+import { isQuick } from '../../support/slow.ts';
 
 const LOW = { preemptible: true, priority: -1 };
 const slots = (count: number) => ({ resources: { slots: count } });

@@ -4,11 +4,11 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
 import { z } from 'zod';
-import * as quorate from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { createGate } from '../../support/sdk/contract.js';
+import * as quorate from '../../../src/index.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { createGate } from '../../support/sdk/contract.ts';
 
 const { batched, NonRetryableError, PostponeError, RetryAfterError } = quorate;
 

@@ -2,9 +2,9 @@
  * A worker with quick tasks prefetches: it holds further tasks that wait for its slots. These tests
  * have a real leader and real workers, in virtual time.
  */
-import { PostponeError } from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../support/exact-tap.js';
+import { PostponeError } from '../../../src/index.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
 
 /** The most tasks that a worker with one slot prefetches. */
 const MAX_PREFETCHED = 16;

@@ -3,14 +3,14 @@ import { execFile } from 'node:child_process';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { ClientRequest } from 'node:http';
 import { promisify } from 'node:util';
-import { QuorateClient } from '../../../src/client/index.js';
-import { SubmitTransport } from '../../../src/client/transport/submit-socket.js';
-import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import t from '../../support/exact-tap.js';
-import { serve } from '../../support/manager/http-helpers.js';
-import { startTlsCluster } from '../../support/manager/in-process-cluster.js';
-import { waitUntil } from '../../support/wait.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { SubmitTransport } from '../../../src/client/transport/submit-socket.ts';
+import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import t from '../../support/exact-tap.ts';
+import { serve } from '../../support/manager/http-helpers.ts';
+import { startTlsCluster } from '../../support/manager/in-process-cluster.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 const REQUEST_CHANNEL = 'http.client.request.start';
 

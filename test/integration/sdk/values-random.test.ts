@@ -1,9 +1,9 @@
 /** On every path, a generated value either arrives equal or is refused. */
 import { inspect, isDeepStrictEqual } from 'node:util';
 import * as fc from 'fast-check';
-import type { HandlerContext } from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t from '../../support/exact-tap.js';
+import type { HandlerContext } from '../../../src/index.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t from '../../support/exact-tap.ts';
 
 class Money {
   readonly #cents = 5;

@@ -11,10 +11,10 @@
  * - `results` returns the results of its dependencies, and `sum` adds their values.
  * - `split(n)` submits a workflow that sums the numbers from 0 to n - 1.
  */
-import { TaskFailedError, type WorkflowTask } from '../../../src/index.js';
-import t from '../../support/exact-tap.js';
-import { containing } from '../../support/pattern.js';
-import { START, start } from '../../support/sdk/workflow-cluster.js';
+import { TaskFailedError, type WorkflowTask } from '../../../src/index.ts';
+import t from '../../support/exact-tap.ts';
+import { containing } from '../../support/pattern.ts';
+import { START, start } from '../../support/sdk/workflow-cluster.ts';
 
 const work = { type: 'handler', name: 'work' } as const;
 

@@ -8,9 +8,9 @@
  * is ready.
  */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 type Services = Record<string, ServiceDefinition>;
 

@@ -6,8 +6,8 @@
  * advances virtual time until the service meets a condition. `callerOf(role, queues)` makes a call
  * with such a token.
  */
-import t from '../../support/exact-tap.js';
-import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import t from '../../support/exact-tap.ts';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const MANIFEST = {
   queues: { mail: { concurrency: 2 } },

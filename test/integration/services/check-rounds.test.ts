@@ -5,9 +5,9 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { watchHealth } from '../../../src/worker/services/health.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { watchHealth } from '../../../src/worker/services/health.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 /** Returns the times of the first four checks of an instance that the worker adopts at `startMs`. */
 async function listCheckTimes(type: 'tcp' | 'command', port: number, startMs: number) {

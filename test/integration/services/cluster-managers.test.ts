@@ -4,9 +4,9 @@
  * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `apply` only
  * submits a definition, and `deploy` also waits until the service is ready.
  */
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { idsOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { idsOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const VARIABLE = '${cluster.managers}';
 const MOVED = 'https://new1:7101,https://new2:7101';

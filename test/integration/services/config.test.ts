@@ -6,12 +6,12 @@
  * service is ready. `nodesOf` lists the nodes of the healthy instances.
  */
 
-import { assignmentBytes } from '../../../src/manager/leadership/assignments/update.js';
-import { formatDifference } from '../../../src/model/text/differences.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { assignmentBytes } from '../../../src/manager/leadership/assignments/update.ts';
+import { formatDifference } from '../../../src/model/text/differences.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const web = (port = 8080): ServiceDefinition => ({ ports: [{ name: 'http', static: port }] });
 

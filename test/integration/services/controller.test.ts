@@ -7,20 +7,20 @@
  * healthy instances. While `holdsStops` is set, stopped instances do not end. `checkAll` checks the
  * state's invariants.
  */
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import type { Command } from '../../../src/model/command.js';
-import { nodeId, revision } from '../../../src/model/ids.js';
-import type { Service } from '../../../src/model/service.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { planService } from '../../../src/scheduler/services/reconcile.js';
-import t from '../../support/exact-tap.js';
-import { succeeded } from '../../support/manager/virtual-cluster.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { nodeId, revision } from '../../../src/model/ids.ts';
+import type { Service } from '../../../src/model/service.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { planService } from '../../../src/scheduler/services/reconcile.ts';
+import t from '../../support/exact-tap.ts';
+import { succeeded } from '../../support/manager/virtual-cluster.ts';
 import {
   type FakeWorker,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
-import { slow } from '../../support/slow.js';
+} from '../../support/services/service-cluster.ts';
+import { slow } from '../../support/slow.ts';
 
 t.test("a dead node's instances start elsewhere within 12 s", async (t) => {
   const cluster = await ServiceCluster.withWorkers(3);

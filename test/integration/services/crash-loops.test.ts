@@ -1,6 +1,6 @@
 /** Which failures of instances count towards the alert `serviceCrashLooping`. */
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 type Fault = (cluster: ServiceCluster) => Promise<void>;
 

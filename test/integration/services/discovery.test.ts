@@ -2,9 +2,9 @@
  * Which instances the list of endpoints, the targets for Prometheus and Traefik's configuration
  * contain. The program `slow` stays in the state `starting` until the test sets its health.
  */
-import t from '../../support/exact-tap.js';
-import { VirtualCluster } from '../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import t from '../../support/exact-tap.ts';
+import { VirtualCluster } from '../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const WEB = { ports: ['http'], route: { rule: 'Host(`a.example`)' } };
 

@@ -9,22 +9,22 @@
  * healthy instances. `elapse` lets the leader work for that many milliseconds.
  */
 
-import { waitForRollout } from '../../../src/client/services/rollout.js';
-import { changeService } from '../../../src/cluster/commands/services/change.js';
-import { checkService } from '../../../src/cluster/commands/services/services.js';
-import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.js';
-import { type NodeId, taskId } from '../../../src/model/ids.js';
-import type { Instance, Service, ServiceVersion } from '../../../src/model/service.js';
-import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
-import { planService } from '../../../src/scheduler/services/reconcile.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import t from '../../support/exact-tap.js';
+import { waitForRollout } from '../../../src/client/services/rollout.ts';
+import { changeService } from '../../../src/cluster/commands/services/change.ts';
+import { checkService } from '../../../src/cluster/commands/services/services.ts';
+import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.ts';
+import { type NodeId, taskId } from '../../../src/model/ids.ts';
+import type { Instance, Service, ServiceVersion } from '../../../src/model/service.ts';
+import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.ts';
+import { planService } from '../../../src/scheduler/services/reconcile.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import t from '../../support/exact-tap.ts';
 import {
   type FakeWorker,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const DATA = { source: '/srv/db', target: '/data' };
 const WRITER = { image: 'db', mounts: [DATA] };

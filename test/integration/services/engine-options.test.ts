@@ -1,11 +1,11 @@
 /** What the managers check of the options for container engines, and of `stopScope`. */
 
-import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
-import { OLDEST_PEER_VERSION } from '../../../src/model/versions.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.ts';
+import { OLDEST_PEER_VERSION } from '../../../src/model/versions.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf, nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const OPTIONS = {
   privileged: true,

@@ -5,14 +5,14 @@
  * step can send input and confirm output, both by byte offset, and renews the command's lease.
  */
 
-import type { CallContext } from '../../../src/manager/api/api.js';
-import { HIDDEN } from '../../../src/model/access/credentials.js';
-import { EXEC_CHUNK_BYTES, EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../../src/protocol/exec.js';
-import type { ExecStep } from '../../../src/protocol/schemas/exec.js';
-import type { CommandOutput, CommandStarter } from '../../../src/worker/executors/command.js';
-import { ExecSessions } from '../../../src/worker/services/exec-sessions.js';
-import t from '../../support/exact-tap.js';
-import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { CallContext } from '../../../src/manager/api/api.ts';
+import { HIDDEN } from '../../../src/model/access/credentials.ts';
+import { EXEC_CHUNK_BYTES, EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../../src/protocol/exec.ts';
+import type { ExecStep } from '../../../src/protocol/schemas/exec.ts';
+import type { CommandOutput, CommandStarter } from '../../../src/worker/executors/command.ts';
+import { ExecSessions } from '../../../src/worker/services/exec-sessions.ts';
+import t from '../../support/exact-tap.ts';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 /** Deploys the service db, and connects the leader to a worker's real `ExecSessions`. */
 async function open({ isAllowed = true } = {}) {

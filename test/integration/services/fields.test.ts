@@ -1,9 +1,9 @@
 /** No field of a service is dropped between a file, the stored record and the service's view. */
-import { pickSettings } from '../../../src/cluster/commands/services/services.js';
-import { DEFAULT_UPDATE } from '../../../src/model/service.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import { pickSettings } from '../../../src/cluster/commands/services/services.ts';
+import { DEFAULT_UPDATE } from '../../../src/model/service.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 /** Each field has a value other than its default. A new field will not compile until it is here. */
 const VALUES: Required<ServiceDefinition> = {

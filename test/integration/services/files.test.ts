@@ -1,7 +1,7 @@
 /** The `mode` and `owner` of the files that a service gives to its instances. */
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { nodesOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 /** A service with one file. It is a container by default, and a program if it has no image. */
 const withFile = (permissions: object, service: ServiceDefinition = { image: 'db' }) => ({

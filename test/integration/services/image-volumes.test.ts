@@ -1,8 +1,8 @@
 /** Which versions a worker must check for a VOLUME whose data would be lost, and against which paths. */
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { VirtualCluster } from '../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { VirtualCluster } from '../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const listChecks = (cluster: ServiceCluster, version: number) =>
   cluster

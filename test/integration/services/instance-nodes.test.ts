@@ -4,9 +4,9 @@
  * The workers are fakes in virtual time, and `cluster.kill` makes one fall silent.
  */
 
-import type { NodeId } from '../../../src/model/ids.js';
-import t from '../../support/exact-tap.js';
-import { type FakeWorker, ServiceCluster } from '../../support/services/service-cluster.js';
+import type { NodeId } from '../../../src/model/ids.ts';
+import t from '../../support/exact-tap.ts';
+import { type FakeWorker, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 /**
  * Deploys one instance. `id` is the instance, `host` is the node that it runs on, and `node` is the

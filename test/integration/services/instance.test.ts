@@ -7,30 +7,30 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import type { InstanceOptions, InstanceStatus, Port } from '../../../src/model/service.js';
-import type { Mount } from '../../../src/model/task.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { systemRandom } from '../../../src/shared/random.js';
+import type { InstanceOptions, InstanceStatus, Port } from '../../../src/model/service.ts';
+import type { Mount } from '../../../src/model/task.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
   failure,
-} from '../../../src/worker/executors/executor.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
-import { DirectoryLocks } from '../../../src/worker/resources/directory-locks.js';
-import { checkHttp } from '../../../src/worker/services/checks.js';
+} from '../../../src/worker/executors/executor.ts';
+import { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.ts';
+import { DirectoryLocks } from '../../../src/worker/resources/directory-locks.ts';
+import { checkHttp } from '../../../src/worker/services/checks.ts';
 import {
   InstanceAttempt,
   type InstanceHost,
   type InstanceLaunch,
-} from '../../../src/worker/services/instance.js';
-import { chooseBindAddress, PortPool } from '../../../src/worker/services/ports.js';
-import t from '../../support/exact-tap.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { assignment } from '../../support/worker/helpers.js';
+} from '../../../src/worker/services/instance.ts';
+import { chooseBindAddress, PortPool } from '../../../src/worker/services/ports.ts';
+import t from '../../support/exact-tap.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { assignment } from '../../support/worker/helpers.ts';
 
 const DIGEST = `sha256:${'a'.repeat(64)}`;
 /** The arguments of a stop: the time between signal and kill, and a limit on `shutdownDelay`. */

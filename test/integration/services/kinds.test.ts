@@ -2,10 +2,10 @@
  * A task is of one kind, such as a job, a workflow or an instance of a service. The limits, lists
  * and figures of queues count only jobs.
  */
-import { DEFAULT_TASK_RETENTION_MS } from '../../../src/manager/shared/config.js';
-import t from '../../support/exact-tap.js';
-import { checkInvariants } from '../../support/invariants/state.js';
-import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { DEFAULT_TASK_RETENTION_MS } from '../../../src/manager/shared/config.ts';
+import t from '../../support/exact-tap.ts';
+import { checkInvariants } from '../../support/invariants/state.ts';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const run = { type: 'handler', name: 'work' } as const;
 const NO_TASKS = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };

@@ -5,14 +5,14 @@
  * a worker, or registers it again, with the label `zone`.
  */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
 import {
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const inZone = (...values: string[]): ServiceDefinition => ({
   image: 'web',

@@ -8,15 +8,15 @@
  * `join(node, zone, slots)` registers a worker, or registers it again.
  */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
 import {
   type FakeWorker,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 /**
  * A *surge* starts a replacement before the old instance stops. A writer of a mount cannot surge.

@@ -8,14 +8,14 @@
  * limited to those queues.
  */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
 import {
   callerOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const web = (port = 8080): ServiceDefinition => ({
   ports: [{ name: 'http', static: port }],

@@ -7,8 +7,8 @@
  * worker, or registers it again.
  */
 
-import t from '../../support/exact-tap.js';
-import { ServiceCluster } from '../../support/services/service-cluster.js';
+import t from '../../support/exact-tap.ts';
+import { ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const SERVICE = { update: { minHealthyTime: 0 } };
 const RUN = { type: 'handler', name: 'work' };

@@ -1,9 +1,9 @@
-import { getVersion, type Service } from '../../../src/model/service.js';
-import type { ServiceRoute } from '../../../src/model/services/route.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.js';
-import { callerOf, ServiceCluster } from '../../support/services/service-cluster.js';
+import { getVersion, type Service } from '../../../src/model/service.ts';
+import type { ServiceRoute } from '../../../src/model/services/route.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.ts';
+import { callerOf, ServiceCluster } from '../../support/services/service-cluster.ts';
 
 const SHOP = { host: 'shop.example' };
 const RULE = 'Host(`shop.example`)';

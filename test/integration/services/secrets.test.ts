@@ -8,19 +8,19 @@
  * `callerOf(role, queues)` is a caller whose token is limited to those queues.
  */
 
-import { listMissingSecrets } from '../../../src/cluster/queries/services/secrets.js';
-import { withSecrets } from '../../../src/manager/leadership/assignments/secrets.js';
-import { taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/task.js';
-import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
+import { listMissingSecrets } from '../../../src/cluster/queries/services/secrets.ts';
+import { withSecrets } from '../../../src/manager/leadership/assignments/secrets.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { Task } from '../../../src/model/task.ts';
+import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
 import {
   callerOf,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const API = 'shop.api';
 const named = (id: string) => ({ params: { id }, body: {} });

@@ -4,12 +4,12 @@
  * The workers are fakes, and time is virtual. `callerOf(role, queues)` is a caller whose token is
  * limited to those queues.
  */
-import t from '../../support/exact-tap.js';
+import t from '../../support/exact-tap.ts';
 import {
   callerOf,
   type FakeWorker,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 /** The figures of one task. Anonymous memory excludes cached files. */
 const used = (memoryMiB: number, cpuMillis = 100, anonymousMiB = memoryMiB) => ({

@@ -11,10 +11,10 @@
  */
 
 import { deepStrictEqual } from 'node:assert';
-import type { SnapshotReader } from '../../../storage/storage.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { SimDisk } from '../../support/simulated/disk.js';
+import type { SnapshotReader } from '../../../storage/storage.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { SimDisk } from '../../support/simulated/disk.ts';
 import {
   batch,
   chunksOf,
@@ -24,9 +24,9 @@ import {
   run,
   seeded,
   state,
-} from '../../support/storage/builders.js';
-import { picture } from '../../support/storage/reference-model.js';
-import { openStorage, runClock, settled, writeBatch } from '../../support/storage/sim-helpers.js';
+} from '../../support/storage/builders.ts';
+import { picture } from '../../support/storage/reference-model.ts';
+import { openStorage, runClock, settled, writeBatch } from '../../support/storage/sim-helpers.ts';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

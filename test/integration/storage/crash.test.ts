@@ -14,11 +14,11 @@
 
 import { deepStrictEqual } from 'node:assert';
 import { isDeepStrictEqual } from 'node:util';
-import { decodePosition } from '../../../storage/position.js';
-import type { Storage, StorageError } from '../../../storage/storage.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { SimDisk } from '../../support/simulated/disk.js';
+import { decodePosition } from '../../../storage/position.ts';
+import type { Storage, StorageError } from '../../../storage/storage.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { SimDisk } from '../../support/simulated/disk.ts';
 import {
   batch,
   hard,
@@ -30,9 +30,9 @@ import {
   seeded,
   show,
   state,
-} from '../../support/storage/builders.js';
-import { draw, Model, picture } from '../../support/storage/reference-model.js';
-import { openStorage, runClock, settled, writeBatch } from '../../support/storage/sim-helpers.js';
+} from '../../support/storage/builders.ts';
+import { draw, Model, picture } from '../../support/storage/reference-model.ts';
+import { openStorage, runClock, settled, writeBatch } from '../../support/storage/sim-helpers.ts';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

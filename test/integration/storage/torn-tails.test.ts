@@ -14,13 +14,13 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import { serverId } from '../../../raft/ids.js';
-import { logKey } from '../../../storage/keys.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { parseBatch, readLog } from '../../../storage/leveldb/log.js';
-import { readLastWrite } from '../../../storage/torn-tails.js';
-import { isLinux } from '../../../system/platform.js';
-import t, { type Test } from '../../support/exact-tap.js';
+import { serverId } from '../../../raft/ids.ts';
+import { logKey } from '../../../storage/keys.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import { parseBatch, readLog } from '../../../storage/leveldb/log.ts';
+import { readLastWrite } from '../../../storage/torn-tails.ts';
+import { isLinux } from '../../../system/platform.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
 import {
   batch,
   CONFIGURATION,
@@ -29,7 +29,7 @@ import {
   OPTIONS,
   run,
   seeded,
-} from '../../support/storage/builders.js';
+} from '../../support/storage/builders.ts';
 
 const random = seeded(1);
 const noise = (length: number): Buffer => Buffer.from(new Uint8Array(length).map(random.uint32));

@@ -8,14 +8,14 @@
  * nodes of the healthy instances, and `listed` the instances that get traffic.
  */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
 import {
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const DATA = { source: '/srv/db', target: '/data' };
 const PLAIN = { image: 'db:1' };

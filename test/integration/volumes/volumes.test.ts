@@ -7,15 +7,15 @@
  * rollout. `join(node, zone, slots)` registers a worker, or registers it again. `kill` makes a
  * worker fall silent. `callerOf(role, queues)` is a caller whose token is limited to those queues.
  */
-import { describeImmovableInstance } from '../../../src/client/drain-node.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../support/exact-tap.js';
+import { describeImmovableInstance } from '../../../src/client/drain-node.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import t from '../../support/exact-tap.ts';
 import {
   callerOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../support/services/service-cluster.js';
+} from '../../support/services/service-cluster.ts';
 
 const DB: ServiceDefinition = { volumes: [{ name: 'db' }] };
 const named = (id: string) => ({ params: { id } });

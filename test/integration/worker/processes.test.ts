@@ -7,17 +7,17 @@
  * arguments of an attempt's `stop` are the reason and the grace period in milliseconds.
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { getDefaultSlots } from '../../../src/worker/create-handlers.js';
-import { createOutcome, finishedAttempt } from '../../../src/worker/executors/executor.js';
-import { isAlive } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
-import { settle } from '../../support/manual-clock.js';
-import { NEEDS_PYTHON } from '../../support/python.js';
-import { slow } from '../../support/slow.js';
-import { waitFor } from '../../support/wait.js';
-import { assignment, handler, started } from '../../support/worker/helpers.js';
-import { open, TASKS } from '../../support/worker/process-pool.js';
+import { getDefaultSlots } from '../../../src/worker/create-handlers.ts';
+import { createOutcome, finishedAttempt } from '../../../src/worker/executors/executor.ts';
+import { isAlive } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
+import { settle } from '../../support/manual-clock.ts';
+import { NEEDS_PYTHON } from '../../support/python.ts';
+import { slow } from '../../support/slow.ts';
+import { waitFor } from '../../support/wait.ts';
+import { assignment, handler, started } from '../../support/worker/helpers.ts';
+import { open, TASKS } from '../../support/worker/process-pool.ts';
 
 t.test('inputs and results keep their values', NEEDS_PYTHON, async (t) => {
   const { value, run, getPid } = open(t);

@@ -1,9 +1,9 @@
-import t from '../../support/exact-tap.js';
-import { parseModule } from '../refusal-coverage/find.js';
-import { readSource } from '../slot.js';
-import { addSwitches, describeFault, drawSample, findFaults } from './faults.js';
-import { listSources, listTestFiles, SUBJECTS } from './subjects.js';
-import type * as Switches from './switches.js';
+import t from '../../support/exact-tap.ts';
+import { parseModule } from '../refusal-coverage/find.ts';
+import { readSource } from '../slot.ts';
+import { addSwitches, describeFault, drawSample, findFaults } from './faults.ts';
+import { listSources, listTestFiles, SUBJECTS } from './subjects.ts';
+import type * as Switches from './switches.ts';
 
 const EXAMPLE = parseModule(
   'admit.ts',

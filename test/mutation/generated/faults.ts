@@ -1,9 +1,9 @@
 /** Finds the faults that a file can have, and writes code in which each can be switched on. */
 import type { SourceMapping } from 'node:module';
 import type { AnyNode, BinaryExpression, IfStatement, SourceLocation } from 'acorn';
-import { seededRandom } from '../../support/seeded-random.js';
-import type { Module } from '../refusal-coverage/find.js';
-import { type Comparison, MOVED_BOUNDARIES } from './switches.js';
+import { seededRandom } from '../../support/seeded-random.ts';
+import type { Module } from '../refusal-coverage/find.ts';
+import { type Comparison, MOVED_BOUNDARIES } from './switches.ts';
 
 /** A deleted guard is a condition that is always `true` or always `false`. */
 type Change = 'true' | 'false' | 'negated' | 'boundary';

@@ -27,11 +27,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import pLimit from 'p-limit';
-import { parseModule } from '../refusal-coverage/find.js';
-import { readSource } from '../slot.js';
-import { describeFault, drawSample, type Fault, findFaults } from './faults.js';
-import { FaultyTree, type TestResult, type Verdict } from './run.js';
-import { listSources, listTestFiles, SUBJECTS, type Subject } from './subjects.js';
+import { parseModule } from '../refusal-coverage/find.ts';
+import { readSource } from '../slot.ts';
+import { describeFault, drawSample, type Fault, findFaults } from './faults.ts';
+import { FaultyTree, type TestResult, type Verdict } from './run.ts';
+import { listSources, listTestFiles, SUBJECTS, type Subject } from './subjects.ts';
 
 const USAGE = `usage: node dist/test/mutation/generated/main.js [options]
   --seed 1 --count 100    draw a sample, evenly over the subjects (default: all faults)

@@ -11,8 +11,8 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Readable } from 'node:stream';
 import { pathToFileURL } from 'node:url';
-import { Slot } from '../slot.js';
-import { addSwitches, type Fault } from './faults.js';
+import { Slot } from '../slot.ts';
+import { addSwitches, type Fault } from './faults.ts';
 
 /** One top-level test of a file, or all of them. */
 export interface Job {

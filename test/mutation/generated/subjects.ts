@@ -1,7 +1,7 @@
 /** The subjects in which faults are generated, and the tests that should notice those faults. */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
+import { packageRoot } from '../../support/package-root.ts';
 
 export interface Subject {
   readonly name: string;

@@ -4,9 +4,9 @@
  */
 import { readFileSync, writeFileSync, writeSync } from 'node:fs';
 import module from 'node:module';
-import t, { type Test } from '../../support/exact-tap.js';
-import type { Job, TestResult } from './run.js';
-import { noted } from './switches.js';
+import t, { type Test } from '../../support/exact-tap.ts';
+import type { Job, TestResult } from './run.ts';
+import { noted } from './switches.ts';
 
 type Declaration = [title: string, ...rest: unknown[]];
 

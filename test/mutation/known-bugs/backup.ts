@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 /** Bugs that lose a backup, or that hide the lack of a backup. */
 export const BACKUPS: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 /** Bugs in the dashboard's access control and figures. */
 export const DASHBOARD: readonly Mutant[] = [

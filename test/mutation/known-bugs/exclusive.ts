@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 /** Bugs that let exclusive attempts overlap. */
 export const EXCLUSIVE: readonly Mutant[] = [

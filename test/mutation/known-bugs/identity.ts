@@ -1,4 +1,4 @@
-import { type Mutant, mutant, sim, unit } from '../mutant.js';
+import { type Mutant, mutant, sim, unit } from '../mutant.ts';
 
 /**
  * Bugs in manager identity: founding, disk replacement, old copies of disks, eras

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 /** Bugs in the leader's duties and in its responses to writes and reads. */
 export const LEADERSHIP: readonly Mutant[] = [

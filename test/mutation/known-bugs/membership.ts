@@ -1,4 +1,4 @@
-import { type Mutant, model, mutant, unit } from '../mutant.js';
+import { type Mutant, model, mutant, unit } from '../mutant.ts';
 
 /** Bugs in membership changes, leadership transfers and the repair of damaged disks. */
 

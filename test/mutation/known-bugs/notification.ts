@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 /** Bugs that keep an outage silent, or that wake a person for nothing. */
 export const NOTIFICATIONS: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 const BLAME = 'src/cluster/commands/tasks/failure-blame.ts';
 const SIMULATION = unit('probation runs no job more often than its rules allow');

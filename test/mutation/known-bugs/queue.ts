@@ -1,4 +1,4 @@
-import { type Mutant, mutant, sim, unit } from '../mutant.js';
+import { type Mutant, mutant, sim, unit } from '../mutant.ts';
 
 /** Bugs in limits, order and counts. The scheduler and `apply` share those that reach the log. */
 export const QUEUES: readonly Mutant[] = [

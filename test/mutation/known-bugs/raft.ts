@@ -1,4 +1,4 @@
-import { type Mutant, model, mutant, sim, unit } from '../mutant.js';
+import { type Mutant, model, mutant, sim, unit } from '../mutant.ts';
 
 /**
  * Known bugs of consensus implementations. `A…` numbers refer to the traps in docs/internals/raft-traps.md.

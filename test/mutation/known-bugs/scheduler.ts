@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 /** Bugs in parking, packing and reservations. */
 export const SCHEDULER: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 const CONTRACT = unit('the contract of the SDK holds on a test cluster');
 

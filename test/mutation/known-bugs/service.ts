@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 const PLANNER = 'src/scheduler/services/reconcile.ts';
 const REPLICATED = 'src/scheduler/services/replicated.ts';

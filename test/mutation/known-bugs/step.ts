@@ -1,4 +1,4 @@
-import { type Mutant, mutant, unit } from '../mutant.js';
+import { type Mutant, mutant, unit } from '../mutant.ts';
 
 const REFERENCE = unit('a handler equals its plain function, with two faults');
 const WIDE_REFERENCE = unit('a handler equals its plain function, with at-most-once steps');

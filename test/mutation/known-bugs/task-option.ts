@@ -1,4 +1,4 @@
-import { type Mutant, mutant, sim, unit } from '../mutant.js';
+import { type Mutant, mutant, sim, unit } from '../mutant.ts';
 
 /** Bugs in task options, one for each rule in test/simulation/checkers/task-options.ts. */
 export const ASKED: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, sim, unit } from '../mutant.js';
+import { type Mutant, mutant, sim, unit } from '../mutant.ts';
 
 /** Bugs that show only while managers of two builds share a cluster. */
 export const UPGRADE: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, sim, unit } from '../mutant.js';
+import { type Mutant, mutant, sim, unit } from '../mutant.ts';
 
 /** A rule of workflows that was once wrong, and that the reference model finds. */
 const wrongRule = (

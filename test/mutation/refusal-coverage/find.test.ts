@@ -4,10 +4,10 @@
  * A refusal is code that rejects a command, such as `return stale()`. A gap is a refusal, or an
  * operand of its condition, that no test has exercised. Line numbers refer to `SOURCE`.
  */
-import t from '../../support/exact-tap.js';
-import { findRefusals, parseModule } from './find.js';
-import { instrument, listGaps } from './instrument.js';
-import * as probes from './probes.js';
+import t from '../../support/exact-tap.ts';
+import { findRefusals, parseModule } from './find.ts';
+import { instrument, listGaps } from './instrument.ts';
+import * as probes from './probes.ts';
 
 const SOURCE = `type Outcome = object;
 const stale = () => ({ code: 'stale' });

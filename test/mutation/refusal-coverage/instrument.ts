@@ -1,8 +1,8 @@
 /** Puts probes around refusals and operands, and names those that the tests have missed. */
 import type { SourceMapping } from 'node:module';
 import type { SourceLocation } from 'acorn';
-import type { Expression, Module, Refusal } from './find.js';
-import { refusedCommands, seen } from './probes.js';
+import type { Expression, Module, Refusal } from './find.ts';
+import { refusedCommands, seen } from './probes.ts';
 
 const getId = ({ module, node }: Expression): string => `${module.file}:${node.start}-${node.end}`;
 

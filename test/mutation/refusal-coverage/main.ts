@@ -20,11 +20,11 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { register } from 'node:module';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { findRefusals, parseModule } from './find.js';
-import { IMPOSSIBLE } from './impossible.js';
-import { instrument, listGaps } from './instrument.js';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { findRefusals, parseModule } from './find.ts';
+import { IMPOSSIBLE } from './impossible.ts';
+import { instrument, listGaps } from './instrument.ts';
 
 const COMMANDS = 'src/cluster/commands/';
 const TESTS = 'test/integration/cluster/refusals';

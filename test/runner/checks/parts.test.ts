@@ -6,12 +6,12 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
-import { listTests } from '../suites.js';
-import { ALL_PAGES, getFullName, listMembers, type Member, type Part } from './part.js';
-import { readFoundSeeds } from './seeds.js';
-import { concerns, loadParts, takeShard } from './select.js';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { listTests } from '../suites.ts';
+import { ALL_PAGES, getFullName, listMembers, type Member, type Part } from './part.ts';
+import { readFoundSeeds } from './seeds.ts';
+import { concerns, loadParts, takeShard } from './select.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 const toNames = (list: readonly (Part | Member)[]) => list.map(({ name }) => name).sort();

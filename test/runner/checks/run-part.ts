@@ -1,13 +1,13 @@
 /** Runs the commands of one part, and decides what the part has shown. */
 import { spawn, spawnSync } from 'node:child_process';
 import { delimiter } from 'node:path';
-import { packageRoot } from '../../support/package-root.js';
-import { SKIPPED_HEADING } from '../reporter.js';
-import { lacksRequiredTool } from '../required-tools.js';
-import { CANNOT_RUN, getFullName, type Member, type Part } from './part.js';
-import type { Run } from './record.js';
-import { keepFailedSeeds, planRounds } from './seeds.js';
-import { hasTool } from './tools.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { SKIPPED_HEADING } from '../reporter.ts';
+import { lacksRequiredTool } from '../required-tools.ts';
+import { CANNOT_RUN, getFullName, type Member, type Part } from './part.ts';
+import type { Run } from './record.ts';
+import { keepFailedSeeds, planRounds } from './seeds.ts';
+import { hasTool } from './tools.ts';
 
 /** The summary of the tests and the list of failed seeds are within this end of a part's output. */
 const TAIL_CHARACTERS = 100_000;

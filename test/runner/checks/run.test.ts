@@ -6,15 +6,15 @@
 import { execFileSync } from 'node:child_process';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import t, { type Test } from '../../support/exact-tap.js';
-import { SKIPPED_HEADING } from '../reporter.js';
-import { describeHead, listChanges, listCommitsFrom } from './git.js';
-import { CANNOT_RUN, type Member, type Part, type PartHeading } from './part.js';
-import { CheckRecord, type Run, type Setup } from './record.js';
-import { type RunOptions, runParts, runRotation } from './run.js';
-import { readFoundSeeds, withFoundSeeds } from './seeds.js';
-import { sortByWait } from './select.js';
-import { judgeRelease } from './status.js';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { SKIPPED_HEADING } from '../reporter.ts';
+import { describeHead, listChanges, listCommitsFrom } from './git.ts';
+import { CANNOT_RUN, type Member, type Part, type PartHeading } from './part.ts';
+import { CheckRecord, type Run, type Setup } from './record.ts';
+import { type RunOptions, runParts, runRotation } from './run.ts';
+import { readFoundSeeds, withFoundSeeds } from './seeds.ts';
+import { sortByWait } from './select.ts';
+import { judgeRelease } from './status.ts';
 
 const part = (
   name: string,

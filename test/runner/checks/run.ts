@@ -1,9 +1,9 @@
 /** Runs the selected parts, and records what each part has shown. */
 import { appendFileSync } from 'node:fs';
-import { changeMembers, listMembers, type Part } from './part.js';
-import { type CheckRecord, isPassOf, type Run, type Setup } from './record.js';
-import { type PartOptions, runPart } from './run-part.js';
-import { formatRerun } from './status.js';
+import { changeMembers, listMembers, type Part } from './part.ts';
+import { type CheckRecord, isPassOf, type Run, type Setup } from './record.ts';
+import { type PartOptions, runPart } from './run-part.ts';
+import { formatRerun } from './status.ts';
 
 /** A part, and how the part is going to be run. */
 export interface Job {

@@ -1,8 +1,8 @@
 /** The seeds that have found a fault, and the random seeds that look for new faults. */
 import { randomInt } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { getSeeds } from '../../support/simulated/seeds.js';
-import { changeMembers, getFullName, type Member, type Part } from './part.js';
+import { getSeeds } from '../../support/simulated/seeds.ts';
+import { changeMembers, getFullName, type Member, type Part } from './part.ts';
 
 /** Random seeds begin far above all fixed ranges. */
 const FIRST_RANDOM_SEED = 1_000_000;

@@ -2,9 +2,9 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { packageRoot } from '../../support/package-root.js';
-import { ALL_PAGES, type ListParts, listMembers, type Part, TIERS } from './part.js';
-import type { CheckRecord } from './record.js';
+import { packageRoot } from '../../support/package-root.ts';
+import { ALL_PAGES, type ListParts, listMembers, type Part, TIERS } from './part.ts';
+import type { CheckRecord } from './record.ts';
 
 /**
  * Returns every part at the given size. The parts of the frequent tiers come first,

@@ -1,7 +1,7 @@
 /** What `make check LIST=1` and `make pack` print about the parts and their record. */
-import { DIRTY } from './git.js';
-import { listMembers, type Part } from './part.js';
-import { type CheckRecord, getNodeRelease, type Run } from './record.js';
+import { DIRTY } from './git.ts';
+import { listMembers, type Part } from './part.ts';
+import { type CheckRecord, getNodeRelease, type Run } from './record.ts';
 
 const count = (n: number, noun: string): string => `${n} ${noun}${n === 1 ? '' : 's'}`;
 

@@ -13,8 +13,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
   const cwd = t.testdir({

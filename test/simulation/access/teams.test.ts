@@ -4,13 +4,13 @@
  * instances. The oracle checks that no node ever holds an attempt outside its scope.
  */
 
-import type { ApiHandlers } from '../../../src/manager/api/api.js';
-import { ANONYMOUS } from '../../../src/manager/shared/roles.js';
-import { nodeId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
-import type { SimWorker } from '../world/workers.js';
+import type { ApiHandlers } from '../../../src/manager/api/api.ts';
+import { ANONYMOUS } from '../../../src/manager/shared/roles.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
+import type { SimWorker } from '../world/workers.ts';
 
 const FIRST_SEED = Number(process.env['FIRST_SEED'] ?? 1);
 const SEEDS = Number(process.env['TEAM_SEEDS'] ?? 3);

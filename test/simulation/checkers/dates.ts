@@ -1,6 +1,6 @@
-import type { Command, Outcome } from '../../../src/model/command.js';
-import type { Task, TaskSpec } from '../../../src/model/task.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { Command, Outcome } from '../../../src/model/command.ts';
+import type { Task, TaskSpec } from '../../../src/model/task.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 const DATE_OPTIONS = ['runAt', 'startDeadline', 'deadline'] as const;
 

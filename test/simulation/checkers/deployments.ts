@@ -1,11 +1,11 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { CommandBatch, CommandOf, Outcome } from '../../../src/model/command.js';
-import type { Deployment } from '../../../src/model/deployment.js';
-import { getVersion, type InstanceTemplate, type Service } from '../../../src/model/service.js';
-import { fail } from '../../support/simulated/failure.js';
-import { RELEASE_LABEL } from './manifests.js';
-import { listLive } from './services.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { CommandBatch, CommandOf, Outcome } from '../../../src/model/command.ts';
+import type { Deployment } from '../../../src/model/deployment.ts';
+import { getVersion, type InstanceTemplate, type Service } from '../../../src/model/service.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { RELEASE_LABEL } from './manifests.ts';
+import { listLive } from './services.ts';
 
 /** The application's name begins like the ids of all other simulated services. */
 export const SHOP = 'svc-shop';

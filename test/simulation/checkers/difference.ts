@@ -1,5 +1,5 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import { revisionOf } from '../../../src/model/task.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { revisionOf } from '../../../src/model/task.ts';
 
 /** Describes how a manager's state differs from the oracle's, which may be at a later revision. */
 export function getDifference(state: ClusterState, expected: ClusterState): string {

@@ -1,6 +1,6 @@
-import type { Event } from '../../../src/model/event.js';
-import type { AuditEvent } from '../../../src/protocol/schemas/events.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { Event } from '../../../src/model/event.ts';
+import type { AuditEvent } from '../../../src/protocol/schemas/events.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 const CHECK = 'no event is missed or doubled';
 

@@ -1,4 +1,4 @@
-import { fail } from '../../support/simulated/failure.js';
+import { fail } from '../../support/simulated/failure.ts';
 
 export interface ExclusiveRun {
   readonly taskId: string;

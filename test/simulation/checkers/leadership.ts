@@ -1,6 +1,6 @@
-import { fail } from '../../support/simulated/failure.js';
-import type { SimManager } from '../world/box.js';
-import type { World } from '../world/world.js';
+import { fail } from '../../support/simulated/failure.ts';
+import type { SimManager } from '../world/box.ts';
+import type { World } from '../world/world.ts';
 
 /** Allows for a restart and a split vote on the slowest disks, with the slowest ticks. */
 const SETTLE_MS = 30_000;

@@ -4,14 +4,14 @@ import type {
   CommandOf,
   Outcome,
   ReportItem,
-} from '../../../src/model/command.js';
-import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/task.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/tasks/attempts.js';
-import type { EncodedPayload } from '../../../src/model/tasks/payload.js';
-import { optionsOf, specOf, withOptions } from '../../../src/model/tasks/spec.js';
-import { decodeValue } from '../../../src/shared/payload.js';
-import { fail } from '../../support/simulated/failure.js';
-import { DatesChecker } from './dates.js';
+} from '../../../src/model/command.ts';
+import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/task.ts';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/tasks/attempts.ts';
+import type { EncodedPayload } from '../../../src/model/tasks/payload.ts';
+import { optionsOf, specOf, withOptions } from '../../../src/model/tasks/spec.ts';
+import { decodeValue } from '../../../src/shared/payload.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { DatesChecker } from './dates.ts';
 
 const HOUR_MS = 3_600_000;
 

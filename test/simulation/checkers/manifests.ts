@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { getVersion } from '../../../src/model/service.js';
-import { SimFailure } from '../../support/simulated/failure.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { getVersion } from '../../../src/model/service.ts';
+import { SimFailure } from '../../support/simulated/failure.ts';
 
 /** The batch as the other checkers see it: each file that was stored is followed by its parts. */
 export function withParts(

@@ -1,58 +1,58 @@
-import type { Entry } from '../../../raft/entry.js';
-import { EventReader } from '../../../src/cluster/codec/event-reader.js';
+import type { Entry } from '../../../raft/entry.ts';
+import { EventReader } from '../../../src/cluster/codec/event-reader.ts';
 import {
   ALL_EVENTS_PREFIX,
   decodeFinishedHeader,
   EVENT_LOG_KEY,
   PAYLOAD_RANGE,
   USER_EVENTS_PREFIX,
-} from '../../../src/cluster/codec/records.js';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { EventTail } from '../../../src/cluster/queries/events.js';
-import { findTask, type TaskSnapshot, taskView } from '../../../src/cluster/queries/views.js';
-import { markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { DEFAULT_EVENT_RETENTION } from '../../../src/cluster/state/events/recorder.js';
-import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
-import { readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
-import { getSlot } from '../../../src/cluster/state/tasks/pack-header.js';
-import { readPayload } from '../../../src/cluster/state/tasks/payloads.js';
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import type { Event } from '../../../src/model/event.js';
-import type { TaskId } from '../../../src/model/ids.js';
-import { revision } from '../../../src/model/ids.js';
+} from '../../../src/cluster/codec/records.ts';
+import { applyBatch } from '../../../src/cluster/commands/apply.ts';
+import { decodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import { EventTail } from '../../../src/cluster/queries/events.ts';
+import { findTask, type TaskSnapshot, taskView } from '../../../src/cluster/queries/views.ts';
+import { markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.ts';
+import { DEFAULT_EVENT_RETENTION } from '../../../src/cluster/state/events/recorder.ts';
+import { type ClusterState, createState } from '../../../src/cluster/state/state.ts';
+import { readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.ts';
+import { getSlot } from '../../../src/cluster/state/tasks/pack-header.ts';
+import { readPayload } from '../../../src/cluster/state/tasks/payloads.ts';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import type { Event } from '../../../src/model/event.ts';
+import type { TaskId } from '../../../src/model/ids.ts';
+import { revision } from '../../../src/model/ids.ts';
 import {
   type AttemptResult,
   type FullSpec,
   type Json,
   revisionOf,
   type Task,
-} from '../../../src/model/task.js';
-import { isTaskEvent } from '../../../src/model/tasks/kind.js';
-import { type PayloadReader, readValue } from '../../../src/model/tasks/payload.js';
-import { createTask, withOptions } from '../../../src/model/tasks/spec.js';
-import { decodeToJson, decodeValue, expand } from '../../../src/shared/payload.js';
-import { liveRecords } from '../../support/cluster/live-records.js';
-import { checkInvariants, checkPayloads } from '../../support/invariants/state.js';
-import { SimFailure } from '../../support/simulated/failure.js';
-import { checkReadable } from '../world/builds.js';
-import { DeploymentChecker } from './deployments.js';
-import { EventChecker } from './events.js';
-import { Ledger } from './ledger.js';
-import { ManifestChecker, withParts } from './manifests.js';
-import { PlaceChecker } from './places.js';
-import { PrefetchChecker } from './prefetch.js';
-import { QueueChecker } from './queues.js';
-import { ReadChecker } from './reads.js';
-import { getShare, RecordDigest, type Share } from './record-digest.js';
-import { RepeatChecker } from './repeats.js';
-import { RolloutChecker } from './rollouts.js';
-import { ScheduleChecker } from './schedules.js';
-import { ServiceChecker } from './services.js';
-import { StepChecker } from './steps.js';
-import { TaskOptionsChecker } from './task-options.js';
-import { VersionChecker } from './versions.js';
-import { isManaged, WorkflowChecker, withoutWorkflows } from './workflows.js';
+} from '../../../src/model/task.ts';
+import { isTaskEvent } from '../../../src/model/tasks/kind.ts';
+import { type PayloadReader, readValue } from '../../../src/model/tasks/payload.ts';
+import { createTask, withOptions } from '../../../src/model/tasks/spec.ts';
+import { decodeToJson, decodeValue, expand } from '../../../src/shared/payload.ts';
+import { liveRecords } from '../../support/cluster/live-records.ts';
+import { checkInvariants, checkPayloads } from '../../support/invariants/state.ts';
+import { SimFailure } from '../../support/simulated/failure.ts';
+import { checkReadable } from '../world/builds.ts';
+import { DeploymentChecker } from './deployments.ts';
+import { EventChecker } from './events.ts';
+import { Ledger } from './ledger.ts';
+import { ManifestChecker, withParts } from './manifests.ts';
+import { PlaceChecker } from './places.ts';
+import { PrefetchChecker } from './prefetch.ts';
+import { QueueChecker } from './queues.ts';
+import { ReadChecker } from './reads.ts';
+import { getShare, RecordDigest, type Share } from './record-digest.ts';
+import { RepeatChecker } from './repeats.ts';
+import { RolloutChecker } from './rollouts.ts';
+import { ScheduleChecker } from './schedules.ts';
+import { ServiceChecker } from './services.ts';
+import { StepChecker } from './steps.ts';
+import { TaskOptionsChecker } from './task-options.ts';
+import { VersionChecker } from './versions.ts';
+import { isManaged, WorkflowChecker, withoutWorkflows } from './workflows.ts';
 
 const DIGESTS_KEPT = 4000;
 

@@ -8,9 +8,9 @@ import {
   excludesNode,
   isPaced,
   isPausedFor,
-} from '../../../src/cluster/queries/nodes/avoidance.js';
-import { findRolloutExclusion } from '../../../src/cluster/queries/services/probation.js';
-import { hasInstances } from '../../../src/cluster/queries/services/services.js';
+} from '../../../src/cluster/queries/nodes/avoidance.ts';
+import { findRolloutExclusion } from '../../../src/cluster/queries/services/probation.ts';
+import { hasInstances } from '../../../src/cluster/queries/services/services.ts';
 import {
   addUsage,
   canColocate,
@@ -18,18 +18,18 @@ import {
   canPlace,
   copyLoad,
   toAmounts,
-} from '../../../src/cluster/state/nodes/placement.js';
-import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
-import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/task.js';
-import { withOptions } from '../../../src/model/tasks/spec.js';
-import type { ClusterTime } from '../../../src/model/time.js';
-import type { Reservation } from '../../../src/scheduler/capacity/reservations.js';
-import type { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { fail } from '../../support/simulated/failure.js';
-import { isBeingStopped, PreemptionChecker } from './preemption.js';
-import { checkPrefetchPlan } from './prefetch.js';
+} from '../../../src/cluster/state/nodes/placement.ts';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.ts';
+import { getVersion, toInstanceSpec } from '../../../src/model/service.ts';
+import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/task.ts';
+import { withOptions } from '../../../src/model/tasks/spec.ts';
+import type { ClusterTime } from '../../../src/model/time.ts';
+import type { Reservation } from '../../../src/scheduler/capacity/reservations.ts';
+import type { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { isBeingStopped, PreemptionChecker } from './preemption.ts';
+import { checkPrefetchPlan } from './prefetch.ts';
 
 /** How long room may idle for a replica that waits elsewhere, and for a job's new volume. */
 const MAX_OFFER_MS = 3000;

@@ -1,9 +1,9 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { NodeId } from '../../../src/model/ids.js';
-import type { Service } from '../../../src/model/service.js';
-import type { Resources, Task } from '../../../src/model/task.js';
-import { fail } from '../../support/simulated/failure.js';
-import { type Live, listLive } from './services.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { NodeId } from '../../../src/model/ids.ts';
+import type { Service } from '../../../src/model/service.ts';
+import type { Resources, Task } from '../../../src/model/task.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { type Live, listLive } from './services.ts';
 
 const RULE = 'a replica keeps its place';
 const RESOURCES = ['cpuMillis', 'slots'] as const;

@@ -1,17 +1,17 @@
-import { excludesNode } from '../../../src/cluster/queries/nodes/avoidance.js';
+import { excludesNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
 import {
   addUsage,
   canPlace,
   createLoad,
   fitsLoad,
-} from '../../../src/cluster/state/nodes/placement.js';
-import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import type { AssignedPair, CommandOf } from '../../../src/model/command.js';
-import type { NodeId, TaskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/task.js';
-import { getStopCause, isAtMostOnce } from '../../../src/model/tasks/attempts.js';
-import { fail } from '../../support/simulated/failure.js';
+} from '../../../src/cluster/state/nodes/placement.ts';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.ts';
+import type { AssignedPair, CommandOf } from '../../../src/model/command.ts';
+import type { NodeId, TaskId } from '../../../src/model/ids.ts';
+import type { Task } from '../../../src/model/task.ts';
+import { getStopCause, isAtMostOnce } from '../../../src/model/tasks/attempts.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 const RULE = 'preemption stops only what it must';
 const ROOM = 'the freed room belongs to the waiting work';

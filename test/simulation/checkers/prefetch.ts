@@ -3,24 +3,24 @@
  * the committed log, the leader's plans, and what the workers hear and start. None of the checks asks
  * cluster/queries/tasks/prefetch.ts.
  */
-import { excludesNode } from '../../../src/cluster/queries/nodes/avoidance.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import { addLoad, canPlace, copyLoad } from '../../../src/cluster/state/nodes/placement.js';
-import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
+import { excludesNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
+import { findTask } from '../../../src/cluster/queries/views.ts';
+import { addLoad, canPlace, copyLoad } from '../../../src/cluster/state/nodes/placement.ts';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
 import type {
   ClusterState,
   NodeEntry,
   RecordLookup,
   TaskEntry,
-} from '../../../src/cluster/state/state.js';
-import type { AssignedPair, CommandBatch, Outcome } from '../../../src/model/command.js';
-import type { TaskId } from '../../../src/model/ids.js';
-import { placeOf } from '../../../src/model/task.js';
-import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
-import { listReservedCapacity } from '../../../src/scheduler/capacity/reserved-capacity.js';
-import type { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { fail } from '../../support/simulated/failure.js';
-import { LIMITED_QUEUES } from '../queues/settings.js';
+} from '../../../src/cluster/state/state.ts';
+import type { AssignedPair, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import type { TaskId } from '../../../src/model/ids.ts';
+import { placeOf } from '../../../src/model/task.ts';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.ts';
+import { listReservedCapacity } from '../../../src/scheduler/capacity/reserved-capacity.ts';
+import type { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { LIMITED_QUEUES } from '../queues/settings.ts';
 
 const RULE = 'prefetching';
 const MAX_TASKS = 16;

@@ -1,8 +1,8 @@
-import type { CommandBatch, Outcome } from '../../../src/model/command.js';
-import type { Event } from '../../../src/model/event.js';
-import { type QueuePatch, queueOf } from '../../../src/model/queue.js';
-import type { TaskSpec } from '../../../src/model/task.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { CommandBatch, Outcome } from '../../../src/model/command.ts';
+import type { Event } from '../../../src/model/event.ts';
+import { type QueuePatch, queueOf } from '../../../src/model/queue.ts';
+import type { TaskSpec } from '../../../src/model/task.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 /** A queue, or one of its groups. */
 interface Account {

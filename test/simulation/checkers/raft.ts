@@ -1,11 +1,11 @@
-import { decodeConfiguration } from '../../../raft/codec.js';
-import type { Configuration } from '../../../raft/entry.js';
-import type { ServerId } from '../../../raft/ids.js';
-import { isQuorum, plainConfiguration } from '../../../raft/membership.js';
-import type { Message } from '../../../raft/message.js';
-import type { StorageBatch } from '../../../storage/storage.js';
-import { fail } from '../../support/simulated/failure.js';
-import { type DiskRecord, getMark, type Mark } from '../world/write-recorder.js';
+import { decodeConfiguration } from '../../../raft/codec.ts';
+import type { Configuration } from '../../../raft/entry.ts';
+import type { ServerId } from '../../../raft/ids.ts';
+import { isQuorum, plainConfiguration } from '../../../raft/membership.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { StorageBatch } from '../../../storage/storage.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { type DiskRecord, getMark, type Mark } from '../world/write-recorder.ts';
 
 /** The part of a manager's status that the checker needs. */
 export interface Observed {

@@ -1,6 +1,6 @@
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { fail } from '../../support/simulated/failure.js';
-import { canonical } from './ledger.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { canonical } from './ledger.ts';
 
 /**
  * A task's value from `revision` on. `text` is the view as JSON, or null if the task no longer

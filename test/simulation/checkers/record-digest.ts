@@ -1,4 +1,4 @@
-import { hashText } from '../../support/simulated/random.js';
+import { hashText } from '../../support/simulated/random.ts';
 
 /** An incremental digest of a set of records. It is a sum, so order does not matter. */
 export class RecordDigest {

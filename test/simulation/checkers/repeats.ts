@@ -8,10 +8,10 @@
  * degraded. A job with one attempt has no such excuse.
  */
 
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { CommandBatch, Outcome } from '../../../src/model/command.js';
-import { hasPassed } from '../../../src/model/services/probation.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { hasPassed } from '../../../src/model/services/probation.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 export interface MailRun {
   readonly epoch: number;

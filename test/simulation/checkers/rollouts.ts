@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
-import { observeAll, selectListed } from '../../../src/cluster/queries/services/services.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { asRunning, getVersion, type Service } from '../../../src/model/service.js';
-import { fail } from '../../support/simulated/failure.js';
-import { type Live, listLive } from './services.js';
+import { observeAll, selectListed } from '../../../src/cluster/queries/services/services.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { asRunning, getVersion, type Service } from '../../../src/model/service.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { type Live, listLive } from './services.ts';
 
 const WRITER = 'svc-writer';
 

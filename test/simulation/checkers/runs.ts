@@ -1,6 +1,6 @@
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import type { HandlerContext } from '../../../src/worker/index.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import type { HandlerContext } from '../../../src/worker/index.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 interface Run {
   readonly taskId: string;

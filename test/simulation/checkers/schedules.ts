@@ -1,5 +1,5 @@
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 /**
  * A schedule according to the log, tracked without using the code of `apply`. The simulation uses

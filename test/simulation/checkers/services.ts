@@ -1,8 +1,8 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { CommandBatch } from '../../../src/model/command.js';
-import type { TaskId } from '../../../src/model/ids.js';
-import { asRunning, getVersion, type Service } from '../../../src/model/service.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { CommandBatch } from '../../../src/model/command.ts';
+import type { TaskId } from '../../../src/model/ids.ts';
+import { asRunning, getVersion, type Service } from '../../../src/model/service.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 export const isInstanceId = (id: string): boolean => id.startsWith('svc-');
 

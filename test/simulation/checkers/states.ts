@@ -1,12 +1,12 @@
-import { EVENT_LOG_KEY } from '../../../src/cluster/codec/records.js';
-import type { StateDigest } from '../../../src/manager/peers/transport.js';
-import type { Replica } from '../../../src/manager/replica/replica.js';
-import type { Storage } from '../../../storage/storage.js';
-import { fail } from '../../support/simulated/failure.js';
-import type { SimManager } from '../world/box.js';
-import type { World } from '../world/world.js';
-import { getDifference } from './difference.js';
-import { DiskDigest, digestOfState } from './oracle.js';
+import { EVENT_LOG_KEY } from '../../../src/cluster/codec/records.ts';
+import type { StateDigest } from '../../../src/manager/peers/transport.ts';
+import type { Replica } from '../../../src/manager/replica/replica.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import type { SimManager } from '../world/box.ts';
+import type { World } from '../world/world.ts';
+import { getDifference } from './difference.ts';
+import { DiskDigest, digestOfState } from './oracle.ts';
 
 /** Checks that a manager's state equals the oracle's state at the same revision. */
 export function checkState(

@@ -1,10 +1,10 @@
-import type { Reader } from '../../../src/cluster/queries/workflows/workflows.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import { readEntry } from '../../../src/cluster/state/steps/records.js';
-import type { CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
-import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/steps/history.js';
-import type { Task } from '../../../src/model/task.js';
-import { fail } from '../../support/simulated/failure.js';
+import type { Reader } from '../../../src/cluster/queries/workflows/workflows.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { readEntry } from '../../../src/cluster/state/steps/records.ts';
+import type { CommandBatch, Outcome, ReportItem } from '../../../src/model/command.ts';
+import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/steps/history.ts';
+import type { Task } from '../../../src/model/task.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 /** Children and their workflows are the only tasks whose ids the cluster chooses. */
 export const isChildId = (id: string): boolean => /^[0-9a-f]{8}-[0-9a-f-]{27}(:\d+)?$/.test(id);

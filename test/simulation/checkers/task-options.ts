@@ -1,9 +1,9 @@
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { queueOf } from '../../../src/model/queue.js';
-import { FINISHED, type FullSpec, type Task } from '../../../src/model/task.js';
-import { optionsOf, withOptions } from '../../../src/model/tasks/spec.js';
-import { fail } from '../../support/simulated/failure.js';
-import type { Ledger } from './ledger.js';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { queueOf } from '../../../src/model/queue.ts';
+import { FINISHED, type FullSpec, type Task } from '../../../src/model/task.ts';
+import { optionsOf, withOptions } from '../../../src/model/tasks/spec.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import type { Ledger } from './ledger.ts';
 
 /** A task's options and its progress so far. */
 interface TrackedTask {

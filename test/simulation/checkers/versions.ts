@@ -1,8 +1,8 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { CommandBatch, Outcome } from '../../../src/model/command.js';
-import { asRunning, getVersion, type Service } from '../../../src/model/service.js';
-import { fail } from '../../support/simulated/failure.js';
-import { type Live, listLive } from './services.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { asRunning, getVersion, type Service } from '../../../src/model/service.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { type Live, listLive } from './services.ts';
 
 const RECOVERY_MS = 600_000;
 

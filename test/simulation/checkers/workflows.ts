@@ -1,12 +1,12 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { CommandBatch, Outcome } from '../../../src/model/command.js';
-import type { Event } from '../../../src/model/event.js';
-import type { TaskSpec } from '../../../src/model/task.js';
-import { isTaskEvent } from '../../../src/model/tasks/kind.js';
-import { fromTemplate } from '../../../src/model/workflow.js';
-import { fail } from '../../support/simulated/failure.js';
-import { isInstanceId } from './services.js';
-import { isChildId } from './steps.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { CommandBatch, Outcome } from '../../../src/model/command.ts';
+import type { Event } from '../../../src/model/event.ts';
+import type { TaskSpec } from '../../../src/model/task.ts';
+import { isTaskEvent } from '../../../src/model/tasks/kind.ts';
+import { fromTemplate } from '../../../src/model/workflow.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { isInstanceId } from './services.ts';
+import { isChildId } from './steps.ts';
 
 /** The other checkers know nothing of tasks that the cluster creates or ends by itself. */
 export const isWorkflowId = (id: string): boolean => id.startsWith('wf-');

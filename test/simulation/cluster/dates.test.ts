@@ -4,8 +4,8 @@
  * `runSeed` simulates a cluster under random load, with the faults of a profile for `faultsMs`. Its
  * `failure` is the first rule that a checker saw broken.
  */
-import { slow } from '../../support/slow.js';
-import { runSeed } from '../run.js';
+import { slow } from '../../support/slow.ts';
+import { runSeed } from '../run.ts';
 
 slow.test('tasks keep their dates while the clock jumps', { timeout: 120_000 }, async (t) => {
   const { failure } = await runSeed(1, {

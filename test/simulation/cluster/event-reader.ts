@@ -1,7 +1,7 @@
-import { CompactedError, type QuorateClient, QuorateError } from '../../../src/client/index.js';
-import { fail, SimFailure } from '../../support/simulated/failure.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import type { World } from '../world/world.js';
+import { CompactedError, type QuorateClient, QuorateError } from '../../../src/client/index.ts';
+import { fail, SimFailure } from '../../support/simulated/failure.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import type { World } from '../world/world.ts';
 
 /** Codes with which a stream of events may end while things are broken. */
 const OUTAGE = new Set([

@@ -1,10 +1,10 @@
-import type { LogIndex } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import t from '../../support/exact-tap.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { getPlan } from '../profiles.js';
-import type { SimManager } from '../world/box.js';
-import { World } from '../world/world.js';
+import type { LogIndex } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import t from '../../support/exact-tap.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { getPlan } from '../profiles.ts';
+import type { SimManager } from '../world/box.ts';
+import { World } from '../world/world.ts';
 
 /**
  * Figure 8 of the Raft paper, with complete managers. It needs a scripted scenario because random

@@ -6,12 +6,12 @@
  * Only one client writes, because a repeat may overwrite the concurrent write of another client
  * (docs/decisions/cluster.md#requests-that-arrive-late).
  */
-import { QuorateClient } from '../../../src/client/index.js';
-import type { WriteStamp } from '../../../src/protocol/late-write-headers.js';
-import type { Transport } from '../../../src/protocol/transport.js';
-import t from '../../support/exact-tap.js';
-import { type Call, check, type Model } from '../../support/linearizability/linearizable.js';
-import { Scenario } from '../story.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import type { WriteStamp } from '../../../src/protocol/late-write-headers.ts';
+import type { Transport } from '../../../src/protocol/transport.ts';
+import t from '../../support/exact-tap.ts';
+import { type Call, check, type Model } from '../../support/linearizability/linearizable.ts';
+import { Scenario } from '../story.ts';
 
 t.setTimeout(0);
 

@@ -5,10 +5,10 @@
  * process run and pause in turn, as a CPU quota does. One election in the statistics means that the
  * first leader still leads.
  */
-import t from '../../support/exact-tap.js';
-import { PROFILES } from '../profiles.js';
-import { Scenario } from '../story.js';
-import type { SimManager } from '../world/box.js';
+import t from '../../support/exact-tap.ts';
+import { PROFILES } from '../profiles.ts';
+import { Scenario } from '../story.ts';
+import type { SimManager } from '../world/box.ts';
 
 t.setTimeout(0);
 

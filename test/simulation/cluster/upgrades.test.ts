@@ -3,14 +3,14 @@
  * in virtual time.
  */
 
-import { type ClusterVersion, getNewestVersion } from '../../../src/model/versions.js';
-import t from '../../support/exact-tap.js';
-import { slow } from '../../support/slow.js';
-import { PROFILES } from '../profiles.js';
-import { runSeed } from '../run.js';
-import { Scenario } from '../story.js';
-import type { SimManager } from '../world/box.js';
-import { NEXT_BUILD, THIS_BUILD } from '../world/builds.js';
+import { type ClusterVersion, getNewestVersion } from '../../../src/model/versions.ts';
+import t from '../../support/exact-tap.ts';
+import { slow } from '../../support/slow.ts';
+import { PROFILES } from '../profiles.ts';
+import { runSeed } from '../run.ts';
+import { Scenario } from '../story.ts';
+import type { SimManager } from '../world/box.ts';
+import { NEXT_BUILD, THIS_BUILD } from '../world/builds.ts';
 
 t.setTimeout(0);
 

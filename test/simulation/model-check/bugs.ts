@@ -7,10 +7,10 @@ import type {
   ServerId,
   StepResult,
   WriteSeq,
-} from '../../../raft/index.js';
-import type { Core } from './core.js';
-import type { Numbers } from './numbers.js';
-import { applyWrite, correctShell, type PendingWrite, type Shell } from './server.js';
+} from '../../../raft/index.ts';
+import type { Core } from './core.ts';
+import type { Numbers } from './numbers.ts';
+import { applyWrite, correctShell, type PendingWrite, type Shell } from './server.ts';
 
 /** Known bugs, wrapped around the correct core. The model check must find each of them. */
 

@@ -1,4 +1,4 @@
-import { Numbers } from './numbers.js';
+import { Numbers } from './numbers.ts';
 
 /**
  * Hashes the output of encode.ts to 64 bits (two words) under a permutation of the server ids.

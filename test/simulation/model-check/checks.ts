@@ -1,4 +1,4 @@
-import { type ListParts, runProgram } from '../../runner/checks/part.js';
+import { type ListParts, runProgram } from '../../runner/checks/part.ts';
 
 export const listParts: ListParts = () => [
   {

@@ -1,7 +1,7 @@
-import type { Raft, RaftInit } from '../../../raft/index.js';
-import type { RaftLog } from '../../../raft/log.js';
-import type { FollowerProgress, InflightWindow } from '../../../raft/progress.js';
-import type { RaftState, RoleState, WriteQueue } from '../../../raft/state.js';
+import type { Raft, RaftInit } from '../../../raft/index.ts';
+import type { RaftLog } from '../../../raft/log.ts';
+import type { FollowerProgress, InflightWindow } from '../../../raft/progress.ts';
+import type { RaftState, RoleState, WriteQueue } from '../../../raft/state.ts';
 
 /**
  * Returns an independent copy of a core. Entries and messages are immutable and shared. Uses the

@@ -7,10 +7,10 @@ import type {
   ServerId,
   StepResult,
   Term,
-} from '../../../raft/index.js';
-import { cloneRaft } from './clone.js';
-import { encodeState } from './encode.js';
-import { Numbers } from './numbers.js';
+} from '../../../raft/index.ts';
+import { cloneRaft } from './clone.ts';
+import { encodeState } from './encode.ts';
+import { Numbers } from './numbers.ts';
 
 /**
  * The interface that a model needs from a core. Implemented by `CheckedRaft` and by the planted

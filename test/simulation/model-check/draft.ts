@@ -7,8 +7,8 @@ import type {
   StepResult,
   Term,
   WriteRequest,
-} from '../../../raft/index.js';
-import type { Core } from './core.js';
+} from '../../../raft/index.ts';
+import type { Core } from './core.ts';
 import {
   type Disk,
   type Grant,
@@ -18,8 +18,8 @@ import {
   type Packet,
   type PendingWrite,
   type Server,
-} from './server.js';
-import type { TransitionCache } from './workshop.js';
+} from './server.ts';
+import type { TransitionCache } from './workshop.ts';
 
 /** A mutable server, used while an action is applied to it. */
 export class Draft {

@@ -3,13 +3,13 @@ import {
   ENTRY_KINDS,
   type Entry,
   type SnapshotMeta,
-} from '../../../raft/entry.js';
-import { unreachable } from '../../../raft/invariant.js';
-import { MESSAGE_TYPES, type Message } from '../../../raft/message.js';
-import type { FollowerProgress, ProgressState } from '../../../raft/progress.js';
-import type { Leader, RaftState, RoleState } from '../../../raft/state.js';
-import { getIdentity } from './identity.js';
-import type { Numbers } from './numbers.js';
+} from '../../../raft/entry.ts';
+import { unreachable } from '../../../raft/invariant.ts';
+import { MESSAGE_TYPES, type Message } from '../../../raft/message.ts';
+import type { FollowerProgress, ProgressState } from '../../../raft/progress.ts';
+import type { Leader, RaftState, RoleState } from '../../../raft/state.ts';
+import { getIdentity } from './identity.ts';
+import type { Numbers } from './numbers.ts';
 
 /**
  * Encodes the state as numbers. Equal states give equal numbers. Ticks are encoded relative to now,

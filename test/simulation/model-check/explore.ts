@@ -1,6 +1,6 @@
-import { Violation } from './ledger.js';
-import { Frontier, Rows, Seen } from './tables.js';
-import type { Action, Model, World } from './world.js';
+import { Violation } from './ledger.ts';
+import { Frontier, Rows, Seen } from './tables.ts';
+import type { Action, Model, World } from './world.ts';
 
 /**
  * Breadth-first search over worlds. Each world is visited once, identified by its hash. Parents are

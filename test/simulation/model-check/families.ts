@@ -4,10 +4,10 @@ import {
   plainConfiguration,
   type RaftOptions,
   type ServerId,
-} from '../../../raft/index.js';
-import type { Budget, Choice } from './ledger.js';
-import type { Shell } from './server.js';
-import { type Action, Model } from './world.js';
+} from '../../../raft/index.ts';
+import type { Budget, Choice } from './ledger.ts';
+import type { Shell } from './server.ts';
+import { type Action, Model } from './world.ts';
 
 /**
  * One exploration: its starting point, its budgets, and the events it must reach so that it cannot

@@ -1,6 +1,6 @@
-import { ENTRY_KINDS, type Entry } from '../../../raft/entry.js';
-import { plus } from '../../../raft/ids.js';
-import type { RaftLog } from '../../../raft/log.js';
+import { ENTRY_KINDS, type Entry } from '../../../raft/entry.ts';
+import { plus } from '../../../raft/ids.ts';
+import type { RaftLog } from '../../../raft/log.ts';
 
 /**
  * A 64-bit hash (two words) of the terms, kinds and data of a list of entries. Two different lists

@@ -1,8 +1,8 @@
-import type { Configuration } from '../../../raft/index.js';
-import type { Hasher } from './canonical.js';
-import { getConfiguration, getTerm, newestConfiguration, showKey } from './server.js';
-import { Column, PairMap } from './tables.js';
-import type { TransitionCache } from './workshop.js';
+import type { Configuration } from '../../../raft/index.ts';
+import type { Hasher } from './canonical.ts';
+import { getConfiguration, getTerm, newestConfiguration, showKey } from './server.ts';
+import { Column, PairMap } from './tables.ts';
+import type { TransitionCache } from './workshop.ts';
 
 /**
  * A world's ledger holds the remaining budget and the history that the safety rules refer to.

@@ -1,4 +1,4 @@
-import { isVoter, type ServerId } from '../../../raft/index.js';
+import { isVoter, type ServerId } from '../../../raft/index.ts';
 import {
   getConfiguration,
   getTerm,
@@ -6,7 +6,7 @@ import {
   type Server,
   showConfiguration,
   showKey,
-} from './server.js';
+} from './server.ts';
 
 /** Checks the rules that concern a single server. `from` is null if it has just started. */
 export function localFault(

@@ -3,13 +3,13 @@
  * a crash between any write and its fsync.
  */
 import { parseArgs } from 'node:util';
-import { BUGS } from './bugs.js';
-import { explore, type Progress, type Result } from './explore.js';
-import { begin, FAMILIES, type Family } from './families.js';
-import { type Budget, CHOICES } from './ledger.js';
-import { INSIDE, plant } from './planted.js';
-import { story } from './words.js';
-import type { Model } from './world.js';
+import { BUGS } from './bugs.ts';
+import { explore, type Progress, type Result } from './explore.ts';
+import { begin, FAMILIES, type Family } from './families.ts';
+import { type Budget, CHOICES } from './ledger.ts';
+import { INSIDE, plant } from './planted.ts';
+import { story } from './words.ts';
+import type { Model } from './world.ts';
 
 const USAGE = `usage: node dist/test/simulation/model-check/main.js [--family F,F] [--short | --long] [--states N] [--minutes M] [--bug B] [--budget JSON]
   --short    budgets of tens of thousands of states; --long: tens of millions

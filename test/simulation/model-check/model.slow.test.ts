@@ -4,14 +4,14 @@
  * explores every world within a budget, such as two elections and one crash. A bug is planted
  * either in the "shell", which is the code around the Raft core, or inside the core itself.
  */
-import t from '../../support/exact-tap.js';
-import { BUGS } from './bugs.js';
-import { explore, type Result } from './explore.js';
-import { begin, FAMILIES, type Family } from './families.js';
-import type { Budget } from './ledger.js';
-import { INSIDE, plant } from './planted.js';
-import type { Shell } from './server.js';
-import { story } from './words.js';
+import t from '../../support/exact-tap.ts';
+import { BUGS } from './bugs.ts';
+import { explore, type Result } from './explore.ts';
+import { begin, FAMILIES, type Family } from './families.ts';
+import type { Budget } from './ledger.ts';
+import { INSIDE, plant } from './planted.ts';
+import type { Shell } from './server.ts';
+import { story } from './words.ts';
 
 t.setTimeout(240_000);
 

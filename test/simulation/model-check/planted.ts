@@ -2,9 +2,9 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { Raft } from '../../../raft/index.js';
-import { CheckedRaft } from './core.js';
-import { correctShell, type Shell } from './server.js';
+import type { Raft } from '../../../raft/index.ts';
+import { CheckedRaft } from './core.ts';
+import { correctShell, type Shell } from './server.ts';
 
 /** A text replacement in the compiled core. */
 export interface Edit {

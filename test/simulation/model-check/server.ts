@@ -11,8 +11,8 @@ import {
   type RoleName,
   type SnapshotMeta,
   type WriteRequest,
-} from '../../../raft/index.js';
-import { CheckedRaft, type Core } from './core.js';
+} from '../../../raft/index.ts';
+import { CheckedRaft, type Core } from './core.ts';
 
 /**
  * One server of a model: the production core, its disk and its state machine, as an immutable value

@@ -1,7 +1,7 @@
-import type { Message } from '../../../raft/index.js';
-import type { Found } from './explore.js';
-import { getKey, type Packet, type Server, showKey } from './server.js';
-import type { Action, World } from './world.js';
+import type { Message } from '../../../raft/index.ts';
+import type { Found } from './explore.ts';
+import { getKey, type Packet, type Server, showKey } from './server.ts';
+import type { Action, World } from './world.ts';
 
 /** Formats a violation as a trace, with one line per action and one per changed server. */
 export function story(found: Found): string {

@@ -13,13 +13,13 @@ import {
   type SnapshotMeta,
   type TargetMembership,
   type Term,
-} from '../../../raft/index.js';
-import { Hasher, PERMUTATIONS } from './canonical.js';
-import type { Core } from './core.js';
-import { Draft } from './draft.js';
-import { encodeMessageTo } from './encode.js';
-import { localFault } from './local-rules.js';
-import { Numbers } from './numbers.js';
+} from '../../../raft/index.ts';
+import { Hasher, PERMUTATIONS } from './canonical.ts';
+import type { Core } from './core.ts';
+import { Draft } from './draft.ts';
+import { encodeMessageTo } from './encode.ts';
+import { localFault } from './local-rules.ts';
+import { Numbers } from './numbers.ts';
 import {
   correctShell,
   type Disk,
@@ -31,8 +31,8 @@ import {
   type Packet,
   type Server,
   type Shell,
-} from './server.js';
-import { Column, PairMap } from './tables.js';
+} from './server.ts';
+import { Column, PairMap } from './tables.ts';
 
 /** The parameters of one model. */
 export interface Setting {

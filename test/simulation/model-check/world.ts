@@ -1,7 +1,7 @@
-import { MESSAGE_TYPES, type ServerId, type TargetMembership } from '../../../raft/index.js';
-import type { Draft } from './draft.js';
-import { CHOICES, type Choice, keys, type Ledger, Ledgers, Violation } from './ledger.js';
-import { newestConfiguration, OPTIONS, type Packet, type Server } from './server.js';
+import { MESSAGE_TYPES, type ServerId, type TargetMembership } from '../../../raft/index.ts';
+import type { Draft } from './draft.ts';
+import { CHOICES, type Choice, keys, type Ledger, Ledgers, Violation } from './ledger.ts';
+import { newestConfiguration, OPTIONS, type Packet, type Server } from './server.ts';
 import {
   COMMIT,
   CRASH_CODE,
@@ -18,7 +18,7 @@ import {
   type Setting,
   TOOK_LEAD,
   TransitionCache,
-} from './workshop.js';
+} from './workshop.ts';
 
 /**
  * A world is three servers, the parcels in transit between them, and a ledger. `open` loads a world

@@ -4,8 +4,8 @@
  *
  * `scenario.begin` submits a task and waits until it runs.
  */
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
 
 t.setTimeout(0);
 

@@ -2,8 +2,8 @@
  * A short network cut loses no healthy node, and hides no dead node
  * (docs/decisions/cluster.md#network-outages). Whole managers and workers, virtual time.
  */
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
 
 t.setTimeout(0);
 

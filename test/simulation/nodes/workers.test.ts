@@ -5,8 +5,8 @@
  * suspect is a task that may have killed its workers, and therefore runs alone.
  */
 
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
 
 t.test(
   'a worker that is stopped during a task that would kill its process has stopped once the grace period ends',

@@ -3,7 +3,7 @@
  * only what a user would see: the calls of the job's code, and the task's view.
  */
 
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 
 /** One call of the code that sends a mail. Times are those of the simulation. */
 export interface Call {

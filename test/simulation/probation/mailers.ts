@@ -3,24 +3,24 @@
  * updating that service and submitting its jobs. So the rollouts of the service are on probation.
  */
 
-import type { QuorateClient } from '../../../src/client/index.js';
-import { isRollingOut } from '../../../src/model/service.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { sleep } from '../../../src/shared/clock.js';
-import type { ConnectionPort } from '../../../src/worker/connection/port.js';
-import { NonRetryableError } from '../../../src/worker/executors/errors.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { isRollingOut } from '../../../src/model/service.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { sleep } from '../../../src/shared/clock.ts';
+import type { ConnectionPort } from '../../../src/worker/connection/port.ts';
+import { NonRetryableError } from '../../../src/worker/executors/errors.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
   stoppedState,
-} from '../../../src/worker/executors/executor.js';
-import { createIdentity } from '../../../src/worker/identity.js';
-import { type HandlerContext, Worker } from '../../../src/worker/index.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { MailRun } from '../checkers/repeats.js';
-import type { World } from '../world/world.js';
+} from '../../../src/worker/executors/executor.ts';
+import { createIdentity } from '../../../src/worker/identity.ts';
+import { type HandlerContext, Worker } from '../../../src/worker/index.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { MailRun } from '../checkers/repeats.ts';
+import type { World } from '../world/world.ts';
 
 /** The name of the service, and of its program. The checkers recognize a service by its prefix. */
 const MAILER = 'svc-mailer';

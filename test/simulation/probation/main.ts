@@ -8,7 +8,7 @@
  */
 
 import { parseArgs } from 'node:util';
-import { BROKEN_TROUBLES, GOOD_TROUBLES, playRollout, type Trouble } from './rollout.js';
+import { BROKEN_TROUBLES, GOOD_TROUBLES, playRollout, type Trouble } from './rollout.ts';
 
 const MAX_FALSE_SHARE = 0.003;
 const MIN_CAUGHT_SHARE = 0.75;

@@ -3,15 +3,15 @@
  * a load, the shape of the handler, and the details of some trouble.
  */
 
-import type { Service } from '../../../src/model/service.js';
-import { getTally, hasFailedOnNew, hasPassed } from '../../../src/model/services/probation.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { NonRetryableError } from '../../../src/worker/executors/errors.js';
-import { Fleet, getVerdictMs } from '../../support/probation/fleet.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { type Call, type Job, listBrokenPromises } from './checker.js';
+import type { Service } from '../../../src/model/service.ts';
+import { getTally, hasFailedOnNew, hasPassed } from '../../../src/model/services/probation.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import { NonRetryableError } from '../../../src/worker/executors/errors.ts';
+import { Fleet, getVerdictMs } from '../../support/probation/fleet.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { type Call, type Job, listBrokenPromises } from './checker.ts';
 
 /** Trouble that has nothing to do with the version. */
 const SHARED_TROUBLES = [

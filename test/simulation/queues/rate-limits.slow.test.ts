@@ -1,9 +1,9 @@
 /** Rate limits with real managers and workers in virtual time, measured where the handlers start. */
 
-import type { QueueOptions } from '../../../src/protocol/schemas/queues.js';
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
-import type { SimManager } from '../world/box.js';
+import type { QueueOptions } from '../../../src/protocol/schemas/queues.ts';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
+import type { SimManager } from '../world/box.ts';
 
 t.setTimeout(0);
 const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };

@@ -1,4 +1,4 @@
-import type { SimRandom } from '../../support/simulated/random.js';
+import type { SimRandom } from '../../support/simulated/random.ts';
 
 /** Random limits that bind often, but let a backlog drain within seconds. */
 export function drawQueueSettings(random: SimRandom, haste = 1) {

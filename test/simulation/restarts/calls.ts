@@ -1,13 +1,13 @@
-import type { Caller } from '../../../src/manager/shared/roles.js';
-import { CONDITIONS } from '../../../src/model/task.js';
-import { KIND_FILTERS } from '../../../src/model/tasks/kind.js';
-import { HANDED_BACK, PREFETCH_FEATURE } from '../../../src/model/tasks/prefetch.js';
-import type { VolumeRef } from '../../../src/model/volume.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import type { BodyOf, RequestInput, ResponseOf } from '../../../src/protocol/http.js';
-import type { JsonRoute } from '../../../src/protocol/routes.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import type { SimRandom } from '../../support/simulated/random.js';
+import type { Caller } from '../../../src/manager/shared/roles.ts';
+import { CONDITIONS } from '../../../src/model/task.ts';
+import { KIND_FILTERS } from '../../../src/model/tasks/kind.ts';
+import { HANDED_BACK, PREFETCH_FEATURE } from '../../../src/model/tasks/prefetch.ts';
+import type { VolumeRef } from '../../../src/model/volume.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import type { BodyOf, RequestInput, ResponseOf } from '../../../src/protocol/http.ts';
+import type { JsonRoute } from '../../../src/protocol/routes.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {

@@ -1,4 +1,4 @@
-import { firstSeeds, type ListParts, REPLICATION, runTests } from '../../runner/checks/part.js';
+import { firstSeeds, type ListParts, REPLICATION, runTests } from '../../runner/checks/part.ts';
 
 export const listParts: ListParts = (size) => [
   {

@@ -1,13 +1,13 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import { createCa } from '../../../src/manager/keys/certificates.js';
-import type { Command, CommandOf, ManifestPart } from '../../../src/model/command.js';
-import { epoch, nodeId, type Revision, taskId } from '../../../src/model/ids.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import { STORE, toStoredBackup } from '../../support/backups/examples.js';
-import { register, submit } from '../../support/cluster/replicas.js';
-import { putService } from '../../support/cluster/story.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import type { Draw } from './calls.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { createCa } from '../../../src/manager/keys/certificates.ts';
+import type { Command, CommandOf, ManifestPart } from '../../../src/model/command.ts';
+import { epoch, nodeId, type Revision, taskId } from '../../../src/model/ids.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import { STORE, toStoredBackup } from '../../support/backups/examples.ts';
+import { register, submit } from '../../support/cluster/replicas.ts';
+import { putService } from '../../support/cluster/story.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import type { Draw } from './calls.ts';
 
 type Propose<Type extends Command['type']> = (
   state: ClusterState,

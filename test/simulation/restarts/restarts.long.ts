@@ -1,8 +1,8 @@
 /** The long form of restarts.slow.test.ts: random calls with many seeds. See ../README.md. */
 import { resolve } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { getSeeds } from '../../support/simulated/seeds.js';
-import { Coverage, runSeed } from './run.js';
+import t from '../../support/exact-tap.ts';
+import { getSeeds } from '../../support/simulated/seeds.ts';
+import { Coverage, runSeed } from './run.ts';
 
 t.setTimeout(0);
 

@@ -6,10 +6,10 @@
  * `run.attempts`, by epoch: the cluster numbers all attempts from 1. `cluster.wait` lets time pass
  * until a promise settles.
  */
-import t from '../../support/exact-tap.js';
-import { running } from '../../support/manager/virtual-cluster.js';
-import { CALLS } from './calls.js';
-import { Coverage, Run, runSeed } from './run.js';
+import t from '../../support/exact-tap.ts';
+import { running } from '../../support/manager/virtual-cluster.ts';
+import { CALLS } from './calls.ts';
+import { Coverage, Run, runSeed } from './run.ts';
 
 t.setTimeout(300_000);
 

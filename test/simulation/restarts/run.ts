@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict';
-import { type LogIndex, plus } from '../../../raft/ids.js';
-import { decodeMeta, META_KEY } from '../../../src/cluster/codec/records.js';
-import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { COMMAND_TYPES } from '../../../src/cluster/commands/table.js';
-import { allows } from '../../../src/model/access/permissions.js';
-import type { Command, Outcome } from '../../../src/model/command.js';
-import { epoch } from '../../../src/model/ids.js';
-import type { VolumeRef } from '../../../src/model/volume.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import { type JsonRoute, routes } from '../../../src/protocol/routes.js';
-import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { requestViolation } from '../../support/simulated/validation.js';
-import { CALLS, type Call, Draw, type Scene } from './calls.js';
-import { PROPOSALS } from './proposals.js';
-import { type PreviousRelease, Replicas } from './replicas.js';
+import { type LogIndex, plus } from '../../../raft/ids.ts';
+import { decodeMeta, META_KEY } from '../../../src/cluster/codec/records.ts';
+import { decodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import { COMMAND_TYPES } from '../../../src/cluster/commands/table.ts';
+import { allows } from '../../../src/model/access/permissions.ts';
+import type { Command, Outcome } from '../../../src/model/command.ts';
+import { epoch } from '../../../src/model/ids.ts';
+import type { VolumeRef } from '../../../src/model/volume.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import { type JsonRoute, routes } from '../../../src/protocol/routes.ts';
+import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { requestViolation } from '../../support/simulated/validation.ts';
+import { CALLS, type Call, Draw, type Scene } from './calls.ts';
+import { PROPOSALS } from './proposals.ts';
+import { type PreviousRelease, Replicas } from './replicas.ts';
 
 /** These fields were added to existing commands, so counting the types of commands misses them. */
 const NEW_FIELDS = [

@@ -2,10 +2,10 @@
  * Deployments under the usual faults, such as failovers (checkers/deployments.ts).
  * services.test.ts explains `runSeed` and its options.
  */
-import t from '../../support/exact-tap.js';
-import { slow } from '../../support/slow.js';
-import type { ProfileName } from '../profiles.js';
-import { runSeed } from '../run.js';
+import t from '../../support/exact-tap.ts';
+import { slow } from '../../support/slow.ts';
+import type { ProfileName } from '../profiles.ts';
+import { runSeed } from '../run.ts';
 
 t.setTimeout(0);
 

@@ -1,11 +1,11 @@
 /** A client that deploys good and bad releases of one application (checkers/deployments.ts). */
 
-import { type QuorateClient, QuorateError } from '../../../src/client/index.js';
-import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import { DOOMED_LABEL, SHOP } from '../checkers/deployments.js';
-import { RELEASE_LABEL } from '../checkers/manifests.js';
-import { exclusiveProgram } from '../tasks/programs.js';
+import { type QuorateClient, QuorateError } from '../../../src/client/index.ts';
+import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import { DOOMED_LABEL, SHOP } from '../checkers/deployments.ts';
+import { RELEASE_LABEL } from '../checkers/manifests.ts';
+import { exclusiveProgram } from '../tasks/programs.ts';
 
 const EXPECTED_ERRORS =
   /^(applicationNotFound|deploymentConflict|rolloutFailed|rolloutIncomplete)$/;

@@ -1,10 +1,10 @@
 /** The simulated programs of services, and a client that keeps changing those services. */
 
-import { type QuorateClient, QuorateError } from '../../../src/client/index.js';
-import { getVersion, type InstanceOptions, type Service } from '../../../src/model/service.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { sleep } from '../../../src/shared/clock.js';
+import { type QuorateClient, QuorateError } from '../../../src/client/index.ts';
+import { getVersion, type InstanceOptions, type Service } from '../../../src/model/service.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { sleep } from '../../../src/shared/clock.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
@@ -12,13 +12,13 @@ import {
   failure,
   finishedAttempt,
   stoppedState,
-} from '../../../src/worker/executors/executor.js';
-import type { SimFailure } from '../../support/simulated/failure.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import { APPLICATIONS, RELEASE_LABEL } from '../checkers/manifests.js';
-import { exclusiveProgram } from '../tasks/programs.js';
-import type { World } from '../world/world.js';
+} from '../../../src/worker/executors/executor.ts';
+import type { SimFailure } from '../../support/simulated/failure.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import { APPLICATIONS, RELEASE_LABEL } from '../checkers/manifests.ts';
+import { exclusiveProgram } from '../tasks/programs.ts';
+import type { World } from '../world/world.ts';
 
 const EXPECTED_ERRORS =
   /^(serviceNotFound|serviceConflict|volumeNotFound|volumeConflict|upgradeUnfinished)$/;

@@ -1,8 +1,8 @@
 /** Real workers with a service that needs long to become healthy. */
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { slow } from '../../support/slow.js';
-import { listLive } from '../checkers/services.js';
-import { Scenario } from '../story.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { slow } from '../../support/slow.ts';
+import { listLive } from '../checkers/services.ts';
+import { Scenario } from '../story.ts';
 
 const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 

@@ -1,7 +1,7 @@
 /** A story for the rules of checkers/versions.ts that random seeds reach only now and then. */
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { slow } from '../../support/slow.js';
-import { Scenario } from '../story.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { slow } from '../../support/slow.ts';
+import { Scenario } from '../story.ts';
 
 const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 

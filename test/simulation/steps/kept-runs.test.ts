@@ -2,12 +2,12 @@
  * Each story runs twice, on workers that continue kept runs and on workers that always replay. The
  * handler and the client must see the same in both, apart from how often the handler is called.
  */
-import { QuorateClient } from '../../../src/client/index.js';
-import type { HandlerContext } from '../../../src/worker/index.js';
-import { NonRetryableError } from '../../../src/worker/index.js';
-import t from '../../support/exact-tap.js';
-import { fill } from '../../support/worker/kept-runs.js';
-import { Scenario } from '../story.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import type { HandlerContext } from '../../../src/worker/index.ts';
+import { NonRetryableError } from '../../../src/worker/index.ts';
+import t from '../../support/exact-tap.ts';
+import { fill } from '../../support/worker/kept-runs.ts';
+import { Scenario } from '../story.ts';
 
 type Order = 'work' | 'end' | 'throw' | 'fail' | 'hang' | 'branch';
 

@@ -6,11 +6,11 @@
  * same program run as a plain function. Every program is tried in both ways: on workers that replay
  * it after each wait, and on workers that continue its kept run.
  */
-import t from '../../support/exact-tap.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { FAULTS, type Fault, ProgramCluster, Trial, WAYS, type Way } from './reference/cluster.js';
-import { judge } from './reference/judge.js';
-import { generateProgram, generateWideProgram, type Program } from './reference/programs.js';
+import t from '../../support/exact-tap.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { FAULTS, type Fault, ProgramCluster, Trial, WAYS, type Way } from './reference/cluster.ts';
+import { judge } from './reference/judge.ts';
+import { generateProgram, generateWideProgram, type Program } from './reference/programs.ts';
 
 t.setTimeout(0);
 

@@ -5,10 +5,10 @@
  * the worker while the retries wait for the rate limit, which takes longer than its timeout.
  */
 
-import type { Handlers } from '../../../src/worker/index.js';
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
-import type { SimManager } from '../world/box.js';
+import type { Handlers } from '../../../src/worker/index.ts';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
+import type { SimManager } from '../world/box.ts';
 
 t.setTimeout(0);
 const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };

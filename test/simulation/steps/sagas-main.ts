@@ -4,8 +4,8 @@
  *   SEEDS=1..1000 node dist/test/simulation/steps/sagas-main.js
  */
 
-import { getSeeds } from '../../support/simulated/seeds.js';
-import { playSagas } from './sagas.js';
+import { getSeeds } from '../../support/simulated/seeds.ts';
+import { playSagas } from './sagas.ts';
 
 const seeds = getSeeds(process.env['SEEDS'] ?? '1..1000');
 const endingCounts: Record<string, number> = {};

@@ -1,6 +1,6 @@
 /** A few seeds of sagas.ts. `make check ONLY=simulation-extended MEMBER=sagas` plays a thousand. */
-import t from '../../support/exact-tap.js';
-import { playSagas } from './sagas.js';
+import t from '../../support/exact-tap.ts';
+import { playSagas } from './sagas.ts';
 
 t.setTimeout(0);
 

@@ -5,11 +5,11 @@
  */
 
 import pLimit from 'p-limit';
-import type { HandlerContext, StartedChild } from '../../../src/protocol/handlers.js';
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { NonRetryableError } from '../../../src/worker/executors/errors.js';
-import { Fleet } from '../../support/probation/fleet.js';
-import { SimRandom } from '../../support/simulated/random.js';
+import type { HandlerContext, StartedChild } from '../../../src/protocol/handlers.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import { NonRetryableError } from '../../../src/worker/executors/errors.ts';
+import { Fleet } from '../../support/probation/fleet.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
 
 const ROOTS = 2;
 const ACTIONS = 5;

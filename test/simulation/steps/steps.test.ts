@@ -6,10 +6,10 @@
  * interest occurred. `thinkMs` is the mean pause of a client. `hurried: null` means that no
  * manager's clock runs at double speed.
  */
-import t from '../../support/exact-tap.js';
-import { slow } from '../../support/slow.js';
-import type { ProfileName } from '../profiles.js';
-import { runSeed } from '../run.js';
+import t from '../../support/exact-tap.ts';
+import { slow } from '../../support/slow.ts';
+import type { ProfileName } from '../profiles.ts';
+import { runSeed } from '../run.ts';
 
 t.setTimeout(0);
 

@@ -1,9 +1,9 @@
-import { type QuorateClient, QuorateError } from '../../../src/client/index.js';
-import { sleep } from '../../../src/shared/clock.js';
-import type { HandlerContext, Handlers } from '../../../src/worker/index.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { World } from '../world/world.js';
+import { type QuorateClient, QuorateError } from '../../../src/client/index.ts';
+import { sleep } from '../../../src/shared/clock.ts';
+import type { HandlerContext, Handlers } from '../../../src/worker/index.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { World } from '../world/world.ts';
 
 const EXPECTED_ERRORS = /^(taskNotFound|taskFinished|taskNotFinished|retryRejected)$/;
 

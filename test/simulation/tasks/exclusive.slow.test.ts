@@ -5,12 +5,12 @@
  * of them overlap, so every test asserts that too.
  */
 
-import type { ApiHandlers } from '../../../src/manager/api/api.js';
-import t from '../../support/exact-tap.js';
-import { Scenario } from '../story.js';
-import type { Planted, SimManager } from '../world/box.js';
-import type { SimWorker } from '../world/workers.js';
-import { exclusiveProgram } from './programs.js';
+import type { ApiHandlers } from '../../../src/manager/api/api.ts';
+import t from '../../support/exact-tap.ts';
+import { Scenario } from '../story.ts';
+import type { Planted, SimManager } from '../world/box.ts';
+import type { SimWorker } from '../world/workers.ts';
+import { exclusiveProgram } from './programs.ts';
 
 t.setTimeout(0);
 

@@ -3,12 +3,12 @@
  * skipped. Runs in virtual time.
  */
 
-import { type LogChunk, QuorateClient, type TaskView } from '../../../src/client/index.js';
-import t from '../../support/exact-tap.js';
-import { fail } from '../../support/simulated/failure.js';
-import { slow } from '../../support/slow.js';
-import { Scenario } from '../story.js';
-import { logLine } from '../world/workers.js';
+import { type LogChunk, QuorateClient, type TaskView } from '../../../src/client/index.ts';
+import t from '../../support/exact-tap.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { slow } from '../../support/slow.ts';
+import { Scenario } from '../story.ts';
+import { logLine } from '../world/workers.ts';
 
 t.setTimeout(0);
 

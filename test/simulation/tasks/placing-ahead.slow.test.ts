@@ -7,18 +7,18 @@
  * is a task and its node. An `assign` gives each pair an epoch, or 0 if it rejects the pair.
  */
 import assert from 'node:assert/strict';
-import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
-import { toWorkflowTask, withLinks } from '../../../src/manager/tasks/dependencies.js';
-import type { AssignedPair, Command } from '../../../src/model/command.js';
-import { taskId } from '../../../src/model/ids.js';
-import type { FullSpec } from '../../../src/model/task.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { bare, handler, item, register } from '../../support/cluster/replicas.js';
-import t from '../../support/exact-tap.js';
-import { plan } from '../../support/scheduler/plan.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { drawQueueSettings } from '../queues/settings.js';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.ts';
+import { toWorkflowTask, withLinks } from '../../../src/manager/tasks/dependencies.ts';
+import type { AssignedPair, Command } from '../../../src/model/command.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { FullSpec } from '../../../src/model/task.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { bare, handler, item, register } from '../../support/cluster/replicas.ts';
+import t from '../../support/exact-tap.ts';
+import { plan } from '../../support/scheduler/plan.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { drawQueueSettings } from '../queues/settings.ts';
 
 /** Only commands that can be foreseen, so that many arrivals and starts are in flight at once. */
 function drawGroupedTask(random: SimRandom, id: string, queue: string): FullSpec {

@@ -5,10 +5,10 @@
  * under random load, with the faults of a profile for `faultsMs`. Its `failure` is the first rule
  * that a checker saw broken, and its `counts` show that the cases of interest occurred.
  */
-import t from '../../support/exact-tap.js';
-import { slow } from '../../support/slow.js';
-import type { ProfileName } from '../profiles.js';
-import { runSeed } from '../run.js';
+import t from '../../support/exact-tap.ts';
+import { slow } from '../../support/slow.ts';
+import type { ProfileName } from '../profiles.ts';
+import { runSeed } from '../run.ts';
 
 t.setTimeout(0);
 

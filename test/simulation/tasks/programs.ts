@@ -1,14 +1,14 @@
-import { KILL_MARGIN_MS } from '../../../src/model/tasks/lease.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import { KILL_MARGIN_MS } from '../../../src/model/tasks/lease.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
   stoppedState,
-} from '../../../src/worker/executors/executor.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { World } from '../world/world.js';
+} from '../../../src/worker/executors/executor.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { World } from '../world/world.ts';
 
 /** An exclusive program that runs for `ms`. Those with the same key must not overlap. */
 export const exclusiveProgram = (key: string, ms: number, leaseDuration: number) =>

@@ -7,42 +7,42 @@
  * twice, epochs and sessions only rise, and exclusive programs never overlap.
  */
 
-import type { LogIndex } from '../../../raft/ids.js';
-import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { QuorateClient } from '../../../src/client/index.js';
-import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
-import { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';
-import { createGatewaySource } from '../../../src/manager/api/workers/relay.js';
-import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
-import { BACKUP_FORMAT } from '../../../src/manager/backups/header.js';
-import { readUnapplied, replayLog } from '../../../src/manager/bootstrap/replay.js';
-import { planTimeline, type RestoreFindings } from '../../../src/manager/bootstrap/restore.js';
-import { beginTimeline, createCheckpoint } from '../../../src/manager/bootstrap/timeline.js';
-import { type KnownBook, Members } from '../../../src/manager/membership/known-managers.js';
-import { Replica } from '../../../src/manager/replica/replica.js';
-import { isVersionUnset } from '../../../src/model/versions.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { NO_PEERS } from '../../../src/testing/memory-manager.js';
+import type { LogIndex } from '../../../raft/ids.ts';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.ts';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { createHandlers } from '../../../src/manager/api/handlers/handlers.ts';
+import { WorkerGateway } from '../../../src/manager/api/workers/gateway.ts';
+import { createGatewaySource } from '../../../src/manager/api/workers/relay.ts';
+import { WorkerRequests } from '../../../src/manager/api/workers/requests.ts';
+import { BACKUP_FORMAT } from '../../../src/manager/backups/header.ts';
+import { readUnapplied, replayLog } from '../../../src/manager/bootstrap/replay.ts';
+import { planTimeline, type RestoreFindings } from '../../../src/manager/bootstrap/restore.ts';
+import { beginTimeline, createCheckpoint } from '../../../src/manager/bootstrap/timeline.ts';
+import { type KnownBook, Members } from '../../../src/manager/membership/known-managers.ts';
+import { Replica } from '../../../src/manager/replica/replica.ts';
+import { isVersionUnset } from '../../../src/model/versions.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { NO_PEERS } from '../../../src/testing/memory-manager.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
   stoppedState,
-} from '../../../src/worker/executors/executor.js';
-import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
-import { type Handlers, Worker } from '../../../src/worker/index.js';
-import { fillStorage } from '../../../storage/fill-from-snapshot.js';
-import type { Storage } from '../../../storage/storage.js';
-import { configOf, founded } from '../../support/manager/bootstrapped.js';
-import { SimDisk } from '../../support/simulated/disk.js';
-import { SimFailure } from '../../support/simulated/failure.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { type Process, Scheduler } from '../../support/simulated/scheduler.js';
-import { ExclusiveChecker } from '../checkers/exclusive.js';
-import { simulatePrograms } from '../tasks/programs.js';
-import { type CallHooks, type ServerTable, SimCallPort } from '../world/calls.js';
-import { Network } from '../world/network.js';
-import { checkedHandlers, simDial, simLines } from '../world/sockets.js';
+} from '../../../src/worker/executors/executor.ts';
+import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.ts';
+import { type Handlers, Worker } from '../../../src/worker/index.ts';
+import { fillStorage } from '../../../storage/fill-from-snapshot.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import { configOf, founded } from '../../support/manager/bootstrapped.ts';
+import { SimDisk } from '../../support/simulated/disk.ts';
+import { SimFailure } from '../../support/simulated/failure.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { type Process, Scheduler } from '../../support/simulated/scheduler.ts';
+import { ExclusiveChecker } from '../checkers/exclusive.ts';
+import { simulatePrograms } from '../tasks/programs.ts';
+import { type CallHooks, type ServerTable, SimCallPort } from '../world/calls.ts';
+import { Network } from '../world/network.ts';
+import { checkedHandlers, simDial, simLines } from '../world/sockets.ts';
 
 const ADDRESS = 'http://m1:7200';
 const FOUNDED = founded(1, { api: () => ADDRESS });

@@ -6,11 +6,11 @@
  * starts a worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of
  * their inputs.
  */
-import { chooseStart } from '../../../src/manager/bootstrap/timeline-counters.js';
-import t from '../../support/exact-tap.js';
-import { exclusiveProgram } from '../tasks/programs.js';
-import { type SimBackup, TimelineCluster } from './cluster.js';
-import { startRecorder, story } from './story.js';
+import { chooseStart } from '../../../src/manager/bootstrap/timeline-counters.ts';
+import t from '../../support/exact-tap.ts';
+import { exclusiveProgram } from '../tasks/programs.ts';
+import { type SimBackup, TimelineCluster } from './cluster.ts';
+import { startRecorder, story } from './story.ts';
 
 t.setTimeout(0);
 

@@ -5,9 +5,9 @@
  * worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of their inputs.
  * `exclusiveProgram` takes a key, a running time and a lease.
  */
-import t from '../../support/exact-tap.js';
-import { exclusiveProgram } from '../tasks/programs.js';
-import { startRecorder, story } from './story.js';
+import t from '../../support/exact-tap.ts';
+import { exclusiveProgram } from '../tasks/programs.ts';
+import { startRecorder, story } from './story.ts';
 
 for (const [change, input, every] of [
   ['nothing', 'old', '1s'],

@@ -6,9 +6,9 @@
  * A restore leaves the cluster paused. The number given to `restore` or `restart` is the downtime
  * in milliseconds.
  */
-import t from '../../support/exact-tap.js';
-import type { TimelineCluster } from './cluster.js';
-import { startRecorder, story } from './story.js';
+import t from '../../support/exact-tap.ts';
+import type { TimelineCluster } from './cluster.ts';
+import { startRecorder, story } from './story.ts';
 
 const declare = ({ client }: TimelineCluster, cron: string) =>
   client.schedules.upsert('s', { cron, task: { name: 'echo', input: null } });

@@ -7,12 +7,12 @@
  * in milliseconds. `exclusiveProgram` takes a key, a running time and a lease.
  */
 
-import { RESTORE_REASON } from '../../../src/model/tasks/attempts.js';
-import type { HandlerContext } from '../../../src/worker/index.js';
-import t from '../../support/exact-tap.js';
-import { exclusiveProgram } from '../tasks/programs.js';
-import type { SimBackup, TimelineCluster } from './cluster.js';
-import { startRecorder, story } from './story.js';
+import { RESTORE_REASON } from '../../../src/model/tasks/attempts.ts';
+import type { HandlerContext } from '../../../src/worker/index.ts';
+import t from '../../support/exact-tap.ts';
+import { exclusiveProgram } from '../tasks/programs.ts';
+import type { SimBackup, TimelineCluster } from './cluster.ts';
+import { startRecorder, story } from './story.ts';
 
 async function deploy({ client }: TimelineCluster, id: string, version: string): Promise<void> {
   await client.services.upsert(id, { command: ['serve', id, version] });

@@ -1,6 +1,6 @@
-import type { HandlerContext } from '../../../src/worker/index.js';
-import type { Test } from '../../support/exact-tap.js';
-import { TimelineCluster } from './cluster.js';
+import type { HandlerContext } from '../../../src/worker/index.ts';
+import type { Test } from '../../support/exact-tap.ts';
+import { TimelineCluster } from './cluster.ts';
 
 /** Returns the body of a test that plays a story on a new cluster. */
 export function story(

@@ -1,7 +1,7 @@
 /** Disk usage is not in the log, so a new leader must learn it before it places a volume. */
-import { slow } from '../../support/slow.js';
-import { Scenario } from '../story.js';
-import { USAGE } from './volumes.js';
+import { slow } from '../../support/slow.ts';
+import { Scenario } from '../story.ts';
+import { USAGE } from './volumes.ts';
 
 const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 const FULL = { ...USAGE, disks: { volumes: { freeMiB: 10, totalMiB: 1000 } } };

@@ -1,6 +1,6 @@
-import { type DeclaredVolume, isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
-import type { VolumeStore } from '../../../src/worker/volumes/volume-store.js';
-import type { World } from '../world/world.js';
+import { type DeclaredVolume, isSameVolume, type VolumeRef } from '../../../src/model/volume.ts';
+import type { VolumeStore } from '../../../src/worker/volumes/volume-store.ts';
+import type { World } from '../world/world.ts';
 
 /** Until the cluster is healed, an empty disk stands in for each worker's own at times. */
 const PERIOD_MS = 17_000;

@@ -1,9 +1,9 @@
-import { type QuorateClient, QuorateError } from '../../../src/client/index.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import type { HandlerContext } from '../../../src/worker/index.js';
-import { fail } from '../../support/simulated/failure.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { WorkflowChecker } from '../checkers/workflows.js';
+import { type QuorateClient, QuorateError } from '../../../src/client/index.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { HandlerContext } from '../../../src/worker/index.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { WorkflowChecker } from '../checkers/workflows.ts';
 
 const QUEUE = 'flows';
 const EXPECTED_ERRORS =

@@ -1,18 +1,18 @@
-import type { Configuration } from '../../../raft/entry.js';
-import type { Message } from '../../../raft/message.js';
-import type { ApiHandlers } from '../../../src/manager/api/api.js';
-import type { Replica } from '../../../src/manager/replica/replica.js';
-import type { ManagerConfig } from '../../../src/manager/shared/config.js';
-import type { DiskSpace } from '../../../src/manager/shared/disk-space.js';
-import type { Versions } from '../../../src/model/versions.js';
-import type { Storage } from '../../../storage/storage.js';
-import type { SimDisk } from '../../support/simulated/disk.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { Server } from './calls.js';
-import type { SideFiles } from './identity-files.js';
-import type { TransportTable } from './transport.js';
-import type { World } from './world.js';
-import type { DiskRecord } from './write-recorder.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { ApiHandlers } from '../../../src/manager/api/api.ts';
+import type { Replica } from '../../../src/manager/replica/replica.ts';
+import type { ManagerConfig } from '../../../src/manager/shared/config.ts';
+import type { DiskSpace } from '../../../src/manager/shared/disk-space.ts';
+import type { Versions } from '../../../src/model/versions.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import type { SimDisk } from '../../support/simulated/disk.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { Server } from './calls.ts';
+import type { SideFiles } from './identity-files.ts';
+import type { TransportTable } from './transport.ts';
+import type { World } from './world.ts';
+import type { DiskRecord } from './write-recorder.ts';
 
 /** One disk of one manager, and the process that runs on it. */
 export interface SimManager {

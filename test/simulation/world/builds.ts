@@ -1,10 +1,10 @@
-import { findGatedOption } from '../../../src/cluster/commands/cluster-version.js';
-import type { ApiHandlers } from '../../../src/manager/api/api.js';
-import type { CommandBatch } from '../../../src/model/command.js';
-import { optionsOf } from '../../../src/model/tasks/spec.js';
-import { getNewestVersion, VERSIONS, type Versions } from '../../../src/model/versions.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import { fail } from '../../support/simulated/failure.js';
+import { findGatedOption } from '../../../src/cluster/commands/cluster-version.ts';
+import type { ApiHandlers } from '../../../src/manager/api/api.ts';
+import type { CommandBatch } from '../../../src/model/command.ts';
+import { optionsOf } from '../../../src/model/tasks/spec.ts';
+import { getNewestVersion, VERSIONS, type Versions } from '../../../src/model/versions.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 /**
  * The current build. The simulation pretends that `logRetention` was added later, so this build

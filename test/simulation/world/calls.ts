@@ -1,31 +1,31 @@
 /** Simulated HTTP calls and streams from clients, workers and managers to a manager. */
 
-import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
-import type { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';
-import { ANONYMOUS, type Caller } from '../../../src/manager/shared/roles.js';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.ts';
+import type { WorkerGateway } from '../../../src/manager/api/workers/gateway.ts';
+import { ANONYMOUS, type Caller } from '../../../src/manager/shared/roles.ts';
 import {
   errorToProblem,
   type Problem,
   problem,
   QuorateError,
-} from '../../../src/protocol/errors.js';
-import type { EventLine } from '../../../src/protocol/events.js';
-import type { RequestInput } from '../../../src/protocol/http.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
-import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
+} from '../../../src/protocol/errors.ts';
+import type { EventLine } from '../../../src/protocol/events.ts';
+import type { RequestInput } from '../../../src/protocol/http.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.ts';
 import type {
   RequestOptions,
   RequestResult,
   StreamResult,
   Transport,
   WatchOptions,
-} from '../../../src/protocol/transport.js';
-import type { Timer } from '../../../src/shared/clock.js';
-import { decodeToJson } from '../../../src/shared/payload.js';
-import { SimFailure } from '../../support/simulated/failure.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import { requestViolation, responseViolation } from '../../support/simulated/validation.js';
-import { type Network, OrderedStream } from './network.js';
+} from '../../../src/protocol/transport.ts';
+import type { Timer } from '../../../src/shared/clock.ts';
+import { decodeToJson } from '../../../src/shared/payload.ts';
+import { SimFailure } from '../../support/simulated/failure.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import { requestViolation, responseViolation } from '../../support/simulated/validation.ts';
+import { type Network, OrderedStream } from './network.ts';
 
 /**
  * The manager currently listening at an address. `handlers` is null while it starts and after it

@@ -1,12 +1,12 @@
-import type { QuorateClient } from '../../../src/client/index.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { FaultName } from '../profiles.js';
-import type { Workload } from '../workload.js';
-import type { SimManager } from './box.js';
-import type { SideFiles } from './identity-files.js';
-import { incomplete } from './new-disks.js';
-import type { World } from './world.js';
+import type { QuorateClient } from '../../../src/client/index.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { FaultName } from '../profiles.ts';
+import type { Workload } from '../workload.ts';
+import type { SimManager } from './box.ts';
+import type { SideFiles } from './identity-files.ts';
+import { incomplete } from './new-disks.ts';
+import type { World } from './world.ts';
 
 export type DiskFault = Extract<
   FaultName,

@@ -1,11 +1,11 @@
-import type { LogIndex, ServerId } from '../../../raft/ids.js';
-import type { BootstrapIntent } from '../../../src/manager/bootstrap/bootstrapper.js';
-import type { KnownBook } from '../../../src/manager/membership/known-managers.js';
+import type { LogIndex, ServerId } from '../../../raft/ids.ts';
+import type { BootstrapIntent } from '../../../src/manager/bootstrap/bootstrapper.ts';
+import type { KnownBook } from '../../../src/manager/membership/known-managers.ts';
 import {
   type BootRecord,
   type BootStore,
   nextBoot,
-} from '../../../src/manager/peers/copied-disks.js';
+} from '../../../src/manager/peers/copied-disks.ts';
 
 /**
  * The small files next to the database in a data directory: this disk's identity, and the peers it

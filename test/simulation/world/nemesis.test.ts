@@ -1,9 +1,9 @@
 /** Whoever investigates a failed seed relies on what the nemesis has logged about its faults. */
-import t from '../../support/exact-tap.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import { getPlan } from '../profiles.js';
-import { Scenario } from '../story.js';
-import { Nemesis } from './nemesis.js';
+import t from '../../support/exact-tap.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import { getPlan } from '../profiles.ts';
+import { Scenario } from '../story.ts';
+import { Nemesis } from './nemesis.ts';
 
 t.test('the log names the managers whose disks have stalled', async (t) => {
   const { profile } = getPlan(1, new SimRandom(1, 'plan'), 'quiet', 5000);

@@ -1,11 +1,11 @@
-import { getNewestVersion } from '../../../src/model/versions.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import type { FaultName } from '../profiles.js';
-import type { SimManager } from './box.js';
-import { NEXT_BUILD, THIS_BUILD } from './builds.js';
-import { DiskFaults } from './disk-faults.js';
-import type { SimWorker } from './workers.js';
-import type { World } from './world.js';
+import { getNewestVersion } from '../../../src/model/versions.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import type { FaultName } from '../profiles.ts';
+import type { SimManager } from './box.ts';
+import { NEXT_BUILD, THIS_BUILD } from './builds.ts';
+import { DiskFaults } from './disk-faults.ts';
+import type { SimWorker } from './workers.ts';
+import type { World } from './world.ts';
 
 const DISK_BYTES = 2 ** 40;
 /** Matches marksOf in src/manager/shared/disk-space.ts. */

@@ -1,5 +1,5 @@
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { Process, Scheduler } from '../../support/simulated/scheduler.js';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { Process, Scheduler } from '../../support/simulated/scheduler.ts';
 
 /** Network fault rates. Probabilities are per message. */
 export interface NetworkFaults {

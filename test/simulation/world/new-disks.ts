@@ -1,14 +1,14 @@
-import type { Configuration } from '../../../raft/entry.js';
-import type { ApiHandlers } from '../../../src/manager/api/api.js';
-import { Bootstrapper } from '../../../src/manager/bootstrap/bootstrapper.js';
-import { parseAddressBook } from '../../../src/manager/membership/address-book.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import { contracts, type RequestInput } from '../../../src/protocol/http.js';
-import type { Logger } from '../../../src/shared/logger.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { SimManager } from './box.js';
-import type { World } from './world.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import type { ApiHandlers } from '../../../src/manager/api/api.ts';
+import { Bootstrapper } from '../../../src/manager/bootstrap/bootstrapper.ts';
+import { parseAddressBook } from '../../../src/manager/membership/address-book.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import { contracts, type RequestInput } from '../../../src/protocol/http.ts';
+import type { Logger } from '../../../src/shared/logger.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { SimManager } from './box.ts';
+import type { World } from './world.ts';
 
 /**
  * Joins a manager with an empty disk to the cluster, using the production code. It contacts its

@@ -1,22 +1,22 @@
 /** The persistent connections ("lines") between workers and managers, on the simulated network. */
 
-import type { ApiHandlers } from '../../../src/manager/api/api.js';
-import type { AcceptedConnection } from '../../../src/manager/api/workers/gateway.js';
-import type { Caller } from '../../../src/manager/shared/roles.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import type { RequestInput } from '../../../src/protocol/http.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
-import type { Dial, Socket, SocketEvents } from '../../../src/protocol/worker-messages.js';
-import type { Clock } from '../../../src/shared/clock.js';
-import type { Random } from '../../../src/shared/random.js';
-import { ConnectionClient } from '../../../src/worker/connection/client.js';
-import { ManagerConnections } from '../../../src/worker/connection/manager-connections.js';
-import type { ConnectionPort } from '../../../src/worker/connection/port.js';
-import { SimFailure } from '../../support/simulated/failure.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import { requestViolation, responseViolation } from '../../support/simulated/validation.js';
-import type { CallHooks, Server, ServerTable } from './calls.js';
-import { type Network, OrderedStream } from './network.js';
+import type { ApiHandlers } from '../../../src/manager/api/api.ts';
+import type { AcceptedConnection } from '../../../src/manager/api/workers/gateway.ts';
+import type { Caller } from '../../../src/manager/shared/roles.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import type { RequestInput } from '../../../src/protocol/http.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
+import type { Dial, Socket, SocketEvents } from '../../../src/protocol/worker-messages.ts';
+import type { Clock } from '../../../src/shared/clock.ts';
+import type { Random } from '../../../src/shared/random.ts';
+import { ConnectionClient } from '../../../src/worker/connection/client.ts';
+import { ManagerConnections } from '../../../src/worker/connection/manager-connections.ts';
+import type { ConnectionPort } from '../../../src/worker/connection/port.ts';
+import { SimFailure } from '../../support/simulated/failure.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import { requestViolation, responseViolation } from '../../support/simulated/validation.ts';
+import type { CallHooks, Server, ServerTable } from './calls.ts';
+import { type Network, OrderedStream } from './network.ts';
 
 /**
  * A worker's lines, with both halves in one simulated process. Each message between the halves

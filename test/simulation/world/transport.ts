@@ -1,26 +1,26 @@
 /** The simulated links between managers: handshakes, Raft messages and streams of snapshots. */
 
-import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
-import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { ServerId, Term } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import { type CheckContext, checkPeer } from '../../../src/manager/peers/check-peer.js';
-import type { BootRecord } from '../../../src/manager/peers/copied-disks.js';
-import { type Handshake, isFatal } from '../../../src/manager/peers/handshake.js';
+import { decodeMessage, encodeMessage } from '../../../raft/codec.ts';
+import type { SnapshotMeta } from '../../../raft/entry.ts';
+import type { ServerId, Term } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import { type CheckContext, checkPeer } from '../../../src/manager/peers/check-peer.ts';
+import type { BootRecord } from '../../../src/manager/peers/copied-disks.ts';
+import { type Handshake, isFatal } from '../../../src/manager/peers/handshake.ts';
 import type {
   HandoffState,
   IncomingChunks,
   MachineStatus,
   PeerTransport,
   TransportEvents,
-} from '../../../src/manager/peers/transport.js';
-import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
-import type { SnapshotReader } from '../../../storage/storage.js';
-import { deferred } from '../../support/simulated/deferred.js';
-import { fail } from '../../support/simulated/failure.js';
-import { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { Network } from './network.js';
+} from '../../../src/manager/peers/transport.ts';
+import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.ts';
+import type { SnapshotReader } from '../../../storage/storage.ts';
+import { deferred } from '../../support/simulated/deferred.ts';
+import { fail } from '../../support/simulated/failure.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { Network } from './network.ts';
 
 /** The current transport of each server. A restart replaces the previous one. */
 export type TransportTable = Map<ServerId, SimTransport>;

@@ -1,29 +1,29 @@
-import type { Caller } from '../../../src/manager/shared/roles.js';
-import type { Json } from '../../../src/model/task.js';
-import { sleep } from '../../../src/shared/clock.js';
-import type { ConnectionPort } from '../../../src/worker/connection/port.js';
-import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
-import { KeptRuns } from '../../../src/worker/executors/handler/kept-runs.js';
-import { createIdentity, type WorkerIdentity } from '../../../src/worker/identity.js';
+import type { Caller } from '../../../src/manager/shared/roles.ts';
+import type { Json } from '../../../src/model/task.ts';
+import { sleep } from '../../../src/shared/clock.ts';
+import type { ConnectionPort } from '../../../src/worker/connection/port.ts';
+import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.ts';
+import { KeptRuns } from '../../../src/worker/executors/handler/kept-runs.ts';
+import { createIdentity, type WorkerIdentity } from '../../../src/worker/identity.ts';
 import {
   type HandlerContext,
   type Handlers,
   PostponeError,
   Worker,
-} from '../../../src/worker/index.js';
-import { SimFailure } from '../../support/simulated/failure.js';
-import type { SimRandom } from '../../support/simulated/random.js';
-import type { Process } from '../../support/simulated/scheduler.js';
-import type { Heard } from '../checkers/prefetch.js';
-import { isWorkflowId } from '../checkers/workflows.js';
-import { simulateMailers } from '../probation/mailers.js';
-import { simulateServers } from '../services/services.js';
-import { createStepHandlers } from '../steps/steps.js';
-import { simulatePrograms } from '../tasks/programs.js';
-import { SimVolumes, USAGE } from '../volumes/volumes.js';
-import { checkResults } from '../workflows/graphs.js';
-import type { WorkInput } from '../workload.js';
-import type { World } from './world.js';
+} from '../../../src/worker/index.ts';
+import { SimFailure } from '../../support/simulated/failure.ts';
+import type { SimRandom } from '../../support/simulated/random.ts';
+import type { Process } from '../../support/simulated/scheduler.ts';
+import type { Heard } from '../checkers/prefetch.ts';
+import { isWorkflowId } from '../checkers/workflows.ts';
+import { simulateMailers } from '../probation/mailers.ts';
+import { simulateServers } from '../services/services.ts';
+import { createStepHandlers } from '../steps/steps.ts';
+import { simulatePrograms } from '../tasks/programs.ts';
+import { SimVolumes, USAGE } from '../volumes/volumes.ts';
+import { checkResults } from '../workflows/graphs.ts';
+import type { WorkInput } from '../workload.ts';
+import type { World } from './world.ts';
 
 const SLOTS = 6;
 

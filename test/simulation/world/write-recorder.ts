@@ -3,8 +3,8 @@
  * a restart must find.
  */
 
-import type { Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
-import type { LogIndex } from '../../../raft/ids.js';
+import type { Entry, HardState, SnapshotMeta } from '../../../raft/entry.ts';
+import type { LogIndex } from '../../../raft/ids.ts';
 import type {
   LocalSnapshot,
   RecoveredState,
@@ -12,8 +12,8 @@ import type {
   SnapshotStage,
   Storage,
   StorageBatch,
-} from '../../../storage/storage.js';
-import { fail } from '../../support/simulated/failure.js';
+} from '../../../storage/storage.ts';
+import { fail } from '../../support/simulated/failure.ts';
 
 /** Identifies an entry to the checkers: its index, term and content hash. */
 export interface Mark {

@@ -3,7 +3,7 @@ import {
   DEFAULT_RETENTION,
   type StoredBackup,
   type StoreSettings,
-} from '../../../src/model/backups/store.js';
+} from '../../../src/model/backups/store.ts';
 
 export const STORE: StoreSettings = {
   to: 's3://bucket',

@@ -1,4 +1,4 @@
-import type { ObjectStore } from '../../../src/backups/object-store.js';
+import type { ObjectStore } from '../../../src/backups/object-store.ts';
 
 const AGE_HEADER = 'age-encryption.org/v1\n--- mac\n';
 

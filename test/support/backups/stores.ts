@@ -9,8 +9,8 @@ import {
   paginateListObjectsV2,
   S3Client,
 } from '@aws-sdk/client-s3';
-import type { StoreAddress, StoreCredentials } from '../../../src/model/backups/store.js';
-import { end, freePorts, remove, type Started, start, temporary, waitFor } from '../processes.js';
+import type { StoreAddress, StoreCredentials } from '../../../src/model/backups/store.ts';
+import { end, freePorts, remove, type Started, start, temporary, waitFor } from '../processes.ts';
 
 export const STORE_KINDS = ['minio', 'garage'] as const;
 export type StoreKind = (typeof STORE_KINDS)[number];

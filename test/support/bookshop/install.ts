@@ -5,10 +5,10 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { getNpmEnvironment } from '../../e2e/package/examples.js';
-import { packageRoot } from '../package-root.js';
-import { PYTHON } from '../python.js';
-import { getScript, runScript } from './readme.js';
+import { getNpmEnvironment } from '../../e2e/package/examples.ts';
+import { packageRoot } from '../package-root.ts';
+import { PYTHON } from '../python.ts';
+import { getScript, runScript } from './readme.ts';
 
 const PREFIX = '/srv/global';
 export const QUORATE = `${PREFIX}/bin/quorate`;

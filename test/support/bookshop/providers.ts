@@ -4,7 +4,7 @@ import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:net';
 import { createInterface } from 'node:readline';
 import { json } from 'node:stream/consumers';
-import { sleep, systemClock } from '../../../src/shared/clock.js';
+import { sleep, systemClock } from '../../../src/shared/clock.ts';
 
 export const DECLINED_CARD = 'declined';
 /** A payment takes this long, so that a kill often comes between a charge and its response. */

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../package-root.ts';
 
 export function getSection(heading: string): string {
   const page = readFileSync(join(packageRoot(), 'examples/bookshop/README.md'), 'utf8');

@@ -7,12 +7,12 @@
  * one order.
  */
 
-import { HANDED_BACK } from '../../../src/model/tasks/prefetch.js';
-import { planWeek, TROUBLES, type TroubleName } from '../../chaos/application-faults/plan.js';
-import { describeRefusals } from '../../chaos/application-faults/report.js';
-import t from '../exact-tap.js';
-import { type Ending, type Episode, type Evidence, judge, type MailTask } from './verdict.js';
-import type { Visit } from './visitors.js';
+import { HANDED_BACK } from '../../../src/model/tasks/prefetch.ts';
+import { planWeek, TROUBLES, type TroubleName } from '../../chaos/application-faults/plan.ts';
+import { describeRefusals } from '../../chaos/application-faults/report.ts';
+import t from '../exact-tap.ts';
+import { type Ending, type Episode, type Evidence, judge, type MailTask } from './verdict.ts';
+import type { Visit } from './visitors.ts';
 
 const visit: Visit = {
   id: 'a',

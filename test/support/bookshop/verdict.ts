@@ -27,12 +27,12 @@
  * 1,200 orders that have piled up. The limit also grows by the time for which the cluster reports a
  * quarantine or a slowed node.
  */
-import type { Alert } from '../../../src/model/alert.js';
-import type { AttemptOutcome } from '../../../src/model/task.js';
-import { HANDED_BACK } from '../../../src/model/tasks/prefetch.js';
-import { isDeploy, isRollout, type TroubleName } from '../../chaos/application-faults/plan.js';
-import type { Mail } from './providers.js';
-import type { Outcome, Visit } from './visitors.js';
+import type { Alert } from '../../../src/model/alert.ts';
+import type { AttemptOutcome } from '../../../src/model/task.ts';
+import { HANDED_BACK } from '../../../src/model/tasks/prefetch.ts';
+import { isDeploy, isRollout, type TroubleName } from '../../chaos/application-faults/plan.ts';
+import type { Mail } from './providers.ts';
+import type { Outcome, Visit } from './visitors.ts';
 
 export const MAX_RECOVERY_MS = 30_000;
 /** The alert looks at the last two minutes, so it must have appeared after this time. */

@@ -1,6 +1,6 @@
 /** Visitors who place orders at a fixed pace, whether or not the site answers. None tries again. */
 import { randomUUID } from 'node:crypto';
-import { DECLINED_CARD } from './providers.js';
+import { DECLINED_CARD } from './providers.ts';
 
 const INTERVAL_MS = 250;
 const VIEW_INTERVAL_MS = 40;

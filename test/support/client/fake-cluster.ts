@@ -1,24 +1,24 @@
-import { LineQueue } from '../../../src/client/transport/line-queue.js';
-import { RUN_OPTIONS } from '../../../src/model/task.js';
-import type { ClusterRef } from '../../../src/protocol/cluster-timeline.js';
+import { LineQueue } from '../../../src/client/transport/line-queue.ts';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
+import type { ClusterRef } from '../../../src/protocol/cluster-timeline.ts';
 import {
   type ErrorCode,
   errorToProblem,
   fieldError,
   problem,
-} from '../../../src/protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../../src/protocol/http.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
+} from '../../../src/protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../../../src/protocol/http.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
+import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import type {
   Assignment,
   AssignmentUpdate,
   RegisterBody,
   ReportsBody,
-} from '../../../src/protocol/schemas/workers.js';
-import type { RequestResult, Transport } from '../../../src/protocol/transport.js';
-import type { Clock } from '../../../src/shared/clock.js';
-import { decodeToValues } from '../../../src/shared/payload.js';
+} from '../../../src/protocol/schemas/workers.ts';
+import type { RequestResult, Transport } from '../../../src/protocol/transport.ts';
+import type { Clock } from '../../../src/shared/clock.ts';
+import { decodeToValues } from '../../../src/shared/payload.ts';
 
 /** The fake rejects a whole batch if one of its tasks has this priority. */
 export const INVALID_PRIORITY = 9999;

@@ -1,16 +1,16 @@
 /** Nodes that run and fail tasks in virtual time, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
-import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { findDegradedNodes } from '../../../src/cluster/queries/nodes/failing-nodes.js';
-import type { Command } from '../../../src/model/command.js';
-import { taskId } from '../../../src/model/ids.js';
-import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
-import type { Task } from '../../../src/model/task.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { planService } from '../../../src/scheduler/services/reconcile.js';
-import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { item, Replica, register, submit } from './replicas.js';
+import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { findDegradedNodes } from '../../../src/cluster/queries/nodes/failing-nodes.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.ts';
+import type { Task } from '../../../src/model/task.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { planService } from '../../../src/scheduler/services/reconcile.ts';
+import { nextDueMs } from '../../../src/scheduler/timers.ts';
+import { item, Replica, register, submit } from './replicas.ts';
 
 /** How an attempt ends. */
 export type Fate = 'ok' | 'fail' | 'failForGood' | 'reject';

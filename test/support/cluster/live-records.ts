@@ -13,14 +13,14 @@ import {
   META_KEY,
   type RecordChange,
   UNFINISHED_RANGE,
-} from '../../../src/cluster/codec/records.js';
-import { ENTITY_KINDS, type EntityKind, NODES } from '../../../src/cluster/state/entities.js';
-import { toGroupId, toGroupRecord } from '../../../src/cluster/state/queues/groups.js';
-import { toQueueRecord } from '../../../src/cluster/state/queues/table.js';
-import type { ClusterState, DirtySet } from '../../../src/cluster/state/state.js';
-import { toEarlyEnd } from '../../../src/cluster/state/workflows/graph-node.js';
-import { revision } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
+} from '../../../src/cluster/codec/records.ts';
+import { ENTITY_KINDS, type EntityKind, NODES } from '../../../src/cluster/state/entities.ts';
+import { toGroupId, toGroupRecord } from '../../../src/cluster/state/queues/groups.ts';
+import { toQueueRecord } from '../../../src/cluster/state/queues/table.ts';
+import type { ClusterState, DirtySet } from '../../../src/cluster/state/state.ts';
+import { toEarlyEnd } from '../../../src/cluster/state/workflows/graph-node.ts';
+import { revision } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
 
 type Lister = (state: ClusterState, kind: EntityKind) => RecordChange[];
 

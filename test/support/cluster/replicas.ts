@@ -1,54 +1,54 @@
 /** Drives the replicated state machine directly, and builds the commands that tests apply. */
 
 import assert from 'node:assert/strict';
-import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
-import { decodePack, FINISHED_RANGE } from '../../../src/cluster/codec/records.js';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
-import { readHistory } from '../../../src/cluster/queries/steps/history.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import { markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import type { EventLog } from '../../../src/cluster/state/events/log.js';
-import { RESTORE_RANGES, StateRestorer } from '../../../src/cluster/state/restore.js';
+import { toStoredPayload } from '../../../src/cluster/codec/payload.ts';
+import { decodePack, FINISHED_RANGE } from '../../../src/cluster/codec/records.ts';
+import { applyBatch } from '../../../src/cluster/commands/apply.ts';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.ts';
+import { readHistory } from '../../../src/cluster/queries/steps/history.ts';
+import { findTask } from '../../../src/cluster/queries/views.ts';
+import { markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.ts';
+import type { EventLog } from '../../../src/cluster/state/events/log.ts';
+import { RESTORE_RANGES, StateRestorer } from '../../../src/cluster/state/restore.ts';
 import {
   type ApplyResult,
   type ClusterEvent,
   type ClusterState,
   createState,
   type RecordLookup,
-} from '../../../src/cluster/state/state.js';
-import { closePack, type FinishedTasks } from '../../../src/cluster/state/tasks/finished.js';
-import { hasTexts, readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
-import { payloadsOf, readPayload } from '../../../src/cluster/state/tasks/payloads.js';
+} from '../../../src/cluster/state/state.ts';
+import { closePack, type FinishedTasks } from '../../../src/cluster/state/tasks/finished.ts';
+import { hasTexts, readTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.ts';
+import { payloadsOf, readPayload } from '../../../src/cluster/state/tasks/payloads.ts';
 import type {
   Command,
   CommandBatch,
   LocalAttempt,
   Outcome,
   ReportItem,
-} from '../../../src/model/command.js';
-import type { Event } from '../../../src/model/event.js';
-import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
-import type { Capabilities, NodeSpec } from '../../../src/model/node.js';
-import { NODE_SPEC } from '../../../src/model/node.js';
-import type { EntryWrite, HistoryWrite } from '../../../src/model/steps/history.js';
+} from '../../../src/model/command.ts';
+import type { Event } from '../../../src/model/event.ts';
+import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.ts';
+import type { Capabilities, NodeSpec } from '../../../src/model/node.ts';
+import { NODE_SPEC } from '../../../src/model/node.ts';
+import type { EntryWrite, HistoryWrite } from '../../../src/model/steps/history.ts';
 import type {
   AttemptResult,
   FullTask,
   Resources,
   Task,
   TaskTemplate,
-} from '../../../src/model/task.js';
-import type { PayloadReader } from '../../../src/model/tasks/payload.js';
-import { createSpec } from '../../../src/model/tasks/spec.js';
-import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { encodeValue } from '../../../src/shared/payload.js';
-import { checkInvariants, checkPayloads } from '../invariants/state.js';
-import { liveRecords } from './live-records.js';
+} from '../../../src/model/task.ts';
+import type { PayloadReader } from '../../../src/model/tasks/payload.ts';
+import { createSpec } from '../../../src/model/tasks/spec.ts';
+import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { encodeValue } from '../../../src/shared/payload.ts';
+import { checkInvariants, checkPayloads } from '../invariants/state.ts';
+import { liveRecords } from './live-records.ts';
 
 /** A task for a handler without a name, with the default options. */
 export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });

@@ -1,11 +1,11 @@
 /** What the tests of retries and sagas add to `Story`. */
-import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
-import { readEntry } from '../../../src/cluster/state/steps/records.js';
-import { taskId } from '../../../src/model/ids.js';
-import type { HistoryEntry } from '../../../src/model/steps/history.js';
-import type { Condition, FullSpec, WorkflowSpec } from '../../../src/model/task.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { type Entry, Story, times, withLinks, workflow } from './story.js';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.ts';
+import { readEntry } from '../../../src/cluster/state/steps/records.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { HistoryEntry } from '../../../src/model/steps/history.ts';
+import type { Condition, FullSpec, WorkflowSpec } from '../../../src/model/task.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { type Entry, Story, times, withLinks, workflow } from './story.ts';
 
 export const TICK = { type: 'tick' } as const;
 

@@ -3,38 +3,38 @@
  * their coverage.
  */
 import assert from 'node:assert/strict';
-import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.js';
-import { stateBytes } from '../../../src/cluster/state/usage.js';
-import type { Token } from '../../../src/model/access/credentials.js';
+import { toTemplate } from '../../../src/cluster/commands/workflows/check-submit.ts';
+import { stateBytes } from '../../../src/cluster/state/usage.ts';
+import type { Token } from '../../../src/model/access/credentials.ts';
 import type {
   Command,
   CommandOf,
   Outcome,
   ReportItem,
   ReportVerdict,
-} from '../../../src/model/command.js';
-import { nodeId, scheduleId, type TaskId, taskId } from '../../../src/model/ids.js';
-import type { ScheduleSpec } from '../../../src/model/schedule.js';
+} from '../../../src/model/command.ts';
+import { nodeId, scheduleId, type TaskId, taskId } from '../../../src/model/ids.ts';
+import type { ScheduleSpec } from '../../../src/model/schedule.ts';
 import {
   DEFAULT_UPDATE,
   type InstanceTemplate,
   type Service,
   type ServiceSettings,
-} from '../../../src/model/service.js';
-import type { EntryWrite } from '../../../src/model/steps/history.js';
+} from '../../../src/model/service.ts';
+import type { EntryWrite } from '../../../src/model/steps/history.ts';
 import {
   type FullSpec,
   type TaskLinks,
   type TaskTemplate,
   WORKFLOW_RUN,
   type WorkflowSpec,
-} from '../../../src/model/task.js';
-import { withOptions } from '../../../src/model/tasks/spec.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import { fromTemplate } from '../../../src/model/workflow.js';
-import { recordRefusal } from '../../mutation/refusal-coverage/probes.js';
-import { findMismatches } from '../pattern.js';
-import { Cluster, Replica, submit } from './replicas.js';
+} from '../../../src/model/task.ts';
+import { withOptions } from '../../../src/model/tasks/spec.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import { fromTemplate } from '../../../src/model/workflow.ts';
+import { recordRefusal } from '../../mutation/refusal-coverage/probes.ts';
+import { findMismatches } from '../pattern.ts';
+import { Cluster, Replica, submit } from './replicas.ts';
 
 export type Options = NonNullable<Parameters<typeof submit>[1]>;
 export type Entry = EntryWrite<TaskTemplate>;

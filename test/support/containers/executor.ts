@@ -1,10 +1,10 @@
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
 import {
   ContainerExecutor,
   type ContainerExecutorOptions,
-} from '../../../src/worker/executors/docker/executor.js';
-import { ALLOW_ALL } from '../../../src/worker/executors/docker/policy.js';
+} from '../../../src/worker/executors/docker/executor.ts';
+import { ALLOW_ALL } from '../../../src/worker/executors/docker/policy.ts';
 
 /** The executor of one start of a worker that allows everything. The caller opens and closes it. */
 export const createExecutor = (

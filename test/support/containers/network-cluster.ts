@@ -1,9 +1,9 @@
 import { writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import { CLI, TestCluster, temporary } from '../e2e/cluster.js';
-import type { Test } from '../exact-tap.js';
-import { NetworkNode } from './network-node.js';
+import { CLI, TestCluster, temporary } from '../e2e/cluster.ts';
+import type { Test } from '../exact-tap.ts';
+import { NetworkNode } from './network-node.ts';
 
 /** Starts one manager, and `count` nodes whose engines have their firewalls on. */
 export async function startNetworkCluster(

@@ -2,8 +2,8 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync, readlinkSync } from 'node:fs';
 import { createInterface } from 'node:readline';
-import { getRerunEnv } from '../e2e/mounts.js';
-import { PrivateEngine } from './private-engine.js';
+import { getRerunEnv } from '../e2e/mounts.ts';
+import { PrivateEngine } from './private-engine.ts';
 
 const sh = (...lines: string[]): void => void execFileSync('sh', ['-ec', lines.join('\n')]);
 

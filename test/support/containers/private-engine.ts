@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { configurePodman, findPodman, trustRegistry } from './podman.js';
+import { configurePodman, findPodman, trustRegistry } from './podman.ts';
 
 /** The host programs that are copied into the test image, with their libraries. */
 const PROGRAMS = [

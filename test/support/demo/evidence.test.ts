@@ -1,8 +1,8 @@
 /** How the demo reads its evidence from a manager that is not always able to respond. */
-import type { Transport } from '../../../src/client/index.js';
-import t from '../exact-tap.js';
-import { ManualClock } from '../manual-clock.js';
-import { READ_DEADLINE_MS, readManager } from './evidence.js';
+import type { Transport } from '../../../src/client/index.ts';
+import t from '../exact-tap.ts';
+import { ManualClock } from '../manual-clock.ts';
+import { READ_DEADLINE_MS, readManager } from './evidence.ts';
 
 const rejected = (code: string) => ({ kind: 'rejected', problem: { code, detail: code } });
 const page = (id: string, cursor: string | null) => ({

@@ -1,14 +1,14 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createHttpTransport, type Transport } from '../../../src/client/index.js';
-import type { ResponseOf } from '../../../src/protocol/http.js';
-import { RETRYABLE_CODES } from '../../../src/protocol/repeats.js';
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import type { RequestResult } from '../../../src/protocol/transport.js';
-import { type Clock, sleep, systemClock } from '../../../src/shared/clock.js';
-import type { LocalCluster } from '../local-cluster.js';
-import type { Evidence, JournalLine, TaskRecord } from './verdict.js';
-import { getDigest } from './work.js';
+import { createHttpTransport, type Transport } from '../../../src/client/index.ts';
+import type { ResponseOf } from '../../../src/protocol/http.ts';
+import { RETRYABLE_CODES } from '../../../src/protocol/repeats.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import type { RequestResult } from '../../../src/protocol/transport.ts';
+import { type Clock, sleep, systemClock } from '../../../src/shared/clock.ts';
+import type { LocalCluster } from '../local-cluster.ts';
+import type { Evidence, JournalLine, TaskRecord } from './verdict.ts';
+import { getDigest } from './work.ts';
 
 /** Gathers what the verdict needs from a cluster of real processes. */
 

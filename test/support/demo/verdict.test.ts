@@ -5,7 +5,7 @@
  * An epoch is the unique number of an attempt. The journal is what the handlers themselves wrote
  * when they began and ended.
  */
-import t from '../exact-tap.js';
+import t from '../exact-tap.ts';
 import {
   type Evidence,
   type JournalLine,
@@ -13,7 +13,7 @@ import {
   longestGap,
   type TaskRecord,
   type Verdict,
-} from './verdict.js';
+} from './verdict.ts';
 
 /**
  * Evidence from a correct cluster: three tasks, one of them attempted twice because its first

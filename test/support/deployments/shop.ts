@@ -5,13 +5,13 @@
  * src/model/deployment.ts.
  */
 
-import type { DeploymentState } from '../../../src/model/deployment.js';
-import { scheduleId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { DeploymentView } from '../../../src/protocol/schemas/deployments.js';
-import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { formatRun } from '../../../src/protocol/text/run.js';
-import { ServiceCluster } from '../services/service-cluster.js';
+import type { DeploymentState } from '../../../src/model/deployment.ts';
+import { scheduleId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { DeploymentView } from '../../../src/protocol/schemas/deployments.ts';
+import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { formatRun } from '../../../src/protocol/text/run.ts';
+import { ServiceCluster } from '../services/service-cluster.ts';
 
 export const UPDATE = { minHealthyTime: 300, maxFailures: 0, progressDeadline: 20_000 };
 export const DATA = { volumes: [{ name: 'data' }] };

@@ -1,7 +1,7 @@
 /** Fields of services, and states of the application `shop`, that several files of tests need. */
 
-import { release, runs, UPDATE } from './shop.js';
-import { StateShop } from './state-shop.js';
+import { release, runs, UPDATE } from './shop.ts';
+import { StateShop } from './state-shop.ts';
 
 export const PORT = { ports: [{ name: 'http', static: 8080 }] };
 export const EXCLUSIVE = { exclusive: true };

@@ -3,16 +3,16 @@
  * titles of the tests begin with the numbers of their rules in src/model/deployment.ts.
  */
 
-import { findBeforeRollout } from '../../../src/cluster/queries/services/rollout-gates.js';
-import { observeAll } from '../../../src/cluster/queries/services/services.js';
-import type { Command, Outcome } from '../../../src/model/command.js';
-import { type DeploymentState, getLatest } from '../../../src/model/deployment.js';
-import { scheduleId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { formatRun } from '../../../src/protocol/text/run.js';
-import { StateCluster } from '../services/state-cluster.js';
-import { SHOP, scheduled, UPDATE } from './shop.js';
+import { findBeforeRollout } from '../../../src/cluster/queries/services/rollout-gates.ts';
+import { observeAll } from '../../../src/cluster/queries/services/services.ts';
+import type { Command, Outcome } from '../../../src/model/command.ts';
+import { type DeploymentState, getLatest } from '../../../src/model/deployment.ts';
+import { scheduleId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { formatRun } from '../../../src/protocol/text/run.ts';
+import { StateCluster } from '../services/state-cluster.ts';
+import { SHOP, scheduled, UPDATE } from './shop.ts';
 
 /** A container that is the only writer of a directory of its node. */
 export const database = (image: string, source = '/srv/db'): ServiceDefinition => ({

@@ -2,7 +2,7 @@
 import { appendFileSync, existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { z } from 'zod';
-import { defineHandlers, PostponeError } from '../../../src/worker/index.js';
+import { defineHandlers, PostponeError } from '../../../src/worker/index.ts';
 
 const { FAULT } = process.env;
 

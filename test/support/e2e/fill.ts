@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import type { QuorateError } from '../../../src/protocol/errors.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import type { TestCluster } from './cluster.js';
+import type { QuorateError } from '../../../src/protocol/errors.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TestCluster } from './cluster.ts';
 
 /** After an election, part of a batch can have these errors. The SDK passes them on. */
 const TRANSIENT = ['outcomeUnknown', 'noLeader', 'overloaded'];

@@ -4,7 +4,7 @@ import { appendFileSync, existsSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import { defineHandlers, type HandlerContext } from '../../../src/worker/index.js';
+import { defineHandlers, type HandlerContext } from '../../../src/worker/index.ts';
 
 /** The handlers of the end-to-end tests. */
 

@@ -1,9 +1,9 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest, type RequestOptions } from 'node:https';
 import { buffer } from 'node:stream/consumers';
-import { createTrust } from '../../../src/client/access/trust.js';
-import { bearer } from '../../../src/protocol/token.js';
-import type { LocalCluster } from '../local-cluster.js';
+import { createTrust } from '../../../src/client/access/trust.ts';
+import { bearer } from '../../../src/protocol/token.ts';
+import type { LocalCluster } from '../local-cluster.ts';
 
 export type Credentials = LocalCluster['credentials'];
 export type FetchOptions = Pick<RequestOptions, 'method' | 'headers'> & { readonly body?: string };

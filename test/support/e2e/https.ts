@@ -11,17 +11,17 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import type { TLSSocket } from 'node:tls';
 import { promisify } from 'node:util';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import type { NetworkNode } from '../containers/network-node.js';
-import { PrivateEngine } from '../containers/private-engine.js';
-import type { Test } from '../exact-tap.js';
-import type { LocalCluster } from '../local-cluster.js';
-import { linkPackage } from '../own-package.js';
-import { packageRoot } from '../package-root.js';
-import { WAIT_MS, waitFor } from '../wait.js';
-import { temporary } from './cluster.js';
-import { BLOCKS, Terminal } from './pages.js';
-import { NO_TRAEFIK, TRAEFIK_FILE } from './traefik.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import type { NetworkNode } from '../containers/network-node.ts';
+import { PrivateEngine } from '../containers/private-engine.ts';
+import type { Test } from '../exact-tap.ts';
+import type { LocalCluster } from '../local-cluster.ts';
+import { linkPackage } from '../own-package.ts';
+import { packageRoot } from '../package-root.ts';
+import { WAIT_MS, waitFor } from '../wait.ts';
+import { temporary } from './cluster.ts';
+import { BLOCKS, Terminal } from './pages.ts';
+import { NO_TRAEFIK, TRAEFIK_FILE } from './traefik.ts';
 
 const GUIDE = 'docs/guides/networks.md';
 

@@ -3,11 +3,11 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import { DOC_PAGES } from '../doc-pages.js';
-import type { Test } from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
-import { waitFor } from '../wait.js';
-import { CLI, temporary } from './cluster.js';
+import { DOC_PAGES } from '../doc-pages.ts';
+import type { Test } from '../exact-tap.ts';
+import { packageRoot } from '../package-root.ts';
+import { waitFor } from '../wait.ts';
+import { CLI, temporary } from './cluster.ts';
 
 export interface Block {
   readonly page: string;

@@ -1,7 +1,7 @@
 import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import type { Test } from '../exact-tap.js';
-import { type Credentials, fetchWith } from './http.js';
+import type { Test } from '../exact-tap.ts';
+import { type Credentials, fetchWith } from './http.ts';
 
 type Deliver = () => Promise<Response>;
 

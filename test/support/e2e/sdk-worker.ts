@@ -1,7 +1,7 @@
 /** A program as the README shows it: a worker of the SDK, and nothing else. */
 import { existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { defineHandlers, Worker } from '../../../src/worker/index.js';
+import { defineHandlers, Worker } from '../../../src/worker/index.ts';
 
 const handlers = defineHandlers({
   untilThere: async ({ file }: { readonly file: string }) => {

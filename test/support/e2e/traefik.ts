@@ -2,10 +2,10 @@ import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { freePort } from '../../../src/cli/lib/processes/children.js';
-import type { Test } from '../exact-tap.js';
-import type { LocalCluster } from '../local-cluster.js';
-import { packageRoot } from '../package-root.js';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
+import type { Test } from '../exact-tap.ts';
+import type { LocalCluster } from '../local-cluster.ts';
+import { packageRoot } from '../package-root.ts';
 
 export const NO_TRAEFIK =
   spawnSync('traefik', ['version']).error !== undefined &&

@@ -3,17 +3,17 @@
  * `quorate cluster apply` makes its plan. Whatever a story does not mention is healthy.
  */
 
-import type { Machine } from '../../../src/installer/cluster-file.js';
-import { type Role, runsManager, runsWorker } from '../../../src/installer/layout.js';
-import { setAsideDiskless } from '../../../src/installer/machines/disks.js';
+import type { Machine } from '../../../src/installer/cluster-file.ts';
+import { type Role, runsManager, runsWorker } from '../../../src/installer/layout.ts';
+import { setAsideDiskless } from '../../../src/installer/machines/disks.ts';
 import type {
   LedCluster,
   MachineFacts,
   Reached,
   Unreached,
-} from '../../../src/installer/plan/facts.js';
-import { listNames, type Situation, type Step } from '../../../src/installer/plan/plan.js';
-import { formatSettings, getApiUrl } from '../../../src/installer/settings.js';
+} from '../../../src/installer/plan/facts.ts';
+import { listNames, type Situation, type Step } from '../../../src/installer/plan/plan.ts';
+import { formatSettings, getApiUrl } from '../../../src/installer/settings.ts';
 
 export const [OLD, NEW] = ['0.6.0-aaaa', '0.7.0-bbbb'];
 export const ROLES: Record<string, Role> = { a: 'agent', m: 'manager', w: 'worker' };

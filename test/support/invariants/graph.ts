@@ -1,8 +1,8 @@
-import { elementBytes } from '../../../src/cluster/state/sizes.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import { getEdgeState, isOpenEdge } from '../../../src/cluster/state/workflows/graph-node.js';
-import { invariant } from '../../../src/model/util/invariant.js';
-import { workflowSize } from '../../../src/model/workflow.js';
+import { elementBytes } from '../../../src/cluster/state/sizes.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { getEdgeState, isOpenEdge } from '../../../src/cluster/state/workflows/graph-node.ts';
+import { invariant } from '../../../src/model/util/invariant.ts';
+import { workflowSize } from '../../../src/model/workflow.ts';
 
 const EDGE_STATES = ['broken', 'stale', 'skipped', 'fired', 'aborted', 'interrupted'] as const;
 

@@ -1,9 +1,9 @@
-import { queueView } from '../../../src/cluster/queries/queues/queues.js';
-import { findWaitCause } from '../../../src/cluster/queries/queues/wait-causes.js';
-import type { GroupEntry, QueueEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
-import { findGroupLimit } from '../../../src/cluster/state/queues/groups.js';
-import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import { delayReason, dueSinceMs } from '../../../src/cluster/state/queues/waiting-tasks.js';
+import { queueView } from '../../../src/cluster/queries/queues/queues.ts';
+import { findWaitCause } from '../../../src/cluster/queries/queues/wait-causes.ts';
+import type { GroupEntry, QueueEntry, TaskEntry } from '../../../src/cluster/state/entries.ts';
+import { findGroupLimit } from '../../../src/cluster/state/queues/groups.ts';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
+import { delayReason, dueSinceMs } from '../../../src/cluster/state/queues/waiting-tasks.ts';
 import {
   bucketBytes,
   classBytes,
@@ -11,15 +11,15 @@ import {
   haltBytes,
   LANE_BYTES,
   QUEUE_BYTES,
-} from '../../../src/cluster/state/sizes.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import { QUEUE_SETTINGS, schedulingQueueOf } from '../../../src/model/queue.js';
-import { isStepRetry } from '../../../src/model/steps/stored-history.js';
-import { groupSeqOf, type Task } from '../../../src/model/task.js';
-import { awaitsRetry } from '../../../src/model/tasks/attempts.js';
-import { invariant } from '../../../src/model/util/invariant.js';
-import { addToSum } from '../../../src/model/util/multimap.js';
-import { createCauseContext } from '../../../src/scheduler/explain/pending-reason.js';
+} from '../../../src/cluster/state/sizes.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { QUEUE_SETTINGS, schedulingQueueOf } from '../../../src/model/queue.ts';
+import { isStepRetry } from '../../../src/model/steps/stored-history.ts';
+import { groupSeqOf, type Task } from '../../../src/model/task.ts';
+import { awaitsRetry } from '../../../src/model/tasks/attempts.ts';
+import { invariant } from '../../../src/model/util/invariant.ts';
+import { addToSum } from '../../../src/model/util/multimap.ts';
+import { createCauseContext } from '../../../src/scheduler/explain/pending-reason.ts';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
 export function checkNamedQueues(state: ClusterState): void {

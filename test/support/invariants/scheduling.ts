@@ -1,8 +1,8 @@
-import type { SchedulingClass } from '../../../src/cluster/state/entries.js';
-import { ungroupedTasks } from '../../../src/cluster/state/queues/start-order.js';
-import type { ClusterState, TaskEntry } from '../../../src/cluster/state/state.js';
-import { placeOf, type Task } from '../../../src/model/task.js';
-import { invariant } from '../../../src/model/util/invariant.js';
+import type { SchedulingClass } from '../../../src/cluster/state/entries.ts';
+import { ungroupedTasks } from '../../../src/cluster/state/queues/start-order.ts';
+import type { ClusterState, TaskEntry } from '../../../src/cluster/state/state.ts';
+import { placeOf, type Task } from '../../../src/model/task.ts';
+import { invariant } from '../../../src/model/util/invariant.ts';
 
 /**
  * Checks the lists and heaps in which pending tasks wait for the scheduler. A scheduling class has

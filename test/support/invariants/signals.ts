@@ -1,8 +1,8 @@
-import { decodeRecord } from '../../../src/cluster/codec/records.js';
-import { positionKey, rowKey } from '../../../src/cluster/state/steps/records.js';
-import type { HistoryHeader, HistoryTables } from '../../../src/model/steps/stored-history.js';
-import { plainBytes } from '../../../src/model/tasks/payload-size.js';
-import { invariant } from '../../../src/model/util/invariant.js';
+import { decodeRecord } from '../../../src/cluster/codec/records.ts';
+import { positionKey, rowKey } from '../../../src/cluster/state/steps/records.ts';
+import type { HistoryHeader, HistoryTables } from '../../../src/model/steps/stored-history.ts';
+import { plainBytes } from '../../../src/model/tasks/payload-size.ts';
+import { invariant } from '../../../src/model/util/invariant.ts';
 
 /** Recounts the unused signals of a history, and their bytes, from its records. */
 export function checkSignals(

@@ -4,11 +4,11 @@ import {
   groupStart,
   PAYLOAD_RANGE,
   payloadKey,
-} from '../../../src/cluster/codec/records.js';
-import { listOpenChildren } from '../../../src/cluster/queries/steps/history.js';
-import { indexedPairs } from '../../../src/cluster/state/nodes/label-index.js';
-import { addDevices } from '../../../src/cluster/state/nodes/placement.js';
-import { dueAt, sameRequirements } from '../../../src/cluster/state/queues/waiting-tasks.js';
+} from '../../../src/cluster/codec/records.ts';
+import { listOpenChildren } from '../../../src/cluster/queries/steps/history.ts';
+import { indexedPairs } from '../../../src/cluster/state/nodes/label-index.ts';
+import { addDevices } from '../../../src/cluster/state/nodes/placement.ts';
+import { dueAt, sameRequirements } from '../../../src/cluster/state/queues/waiting-tasks.ts';
 import {
   diskBytes,
   droppableBytes,
@@ -19,28 +19,28 @@ import {
   scheduleBytes,
   taskBytes,
   waitBytes,
-} from '../../../src/cluster/state/sizes.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import type { DroppedHistory } from '../../../src/cluster/state/steps/histories.js';
-import { nextDeadline } from '../../../src/cluster/state/tasks/deadlines.js';
-import { sumOutcomes } from '../../../src/cluster/state/tasks/finished.js';
-import { hasTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.js';
-import { headBytes, type PackSummary } from '../../../src/cluster/state/tasks/pack-header.js';
-import { payloadsOf } from '../../../src/cluster/state/tasks/payloads.js';
-import { scopedKey } from '../../../src/cluster/state/tasks/unique-keys.js';
-import { queueOf } from '../../../src/model/queue.js';
-import { getWaitingRun, isDeferred } from '../../../src/model/schedule.js';
-import { hasUndoBegun } from '../../../src/model/steps/undo.js';
-import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/task.js';
-import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../../../src/model/tasks/attempts.js';
-import { isBeforeRollout } from '../../../src/model/tasks/kind.js';
-import { invariant } from '../../../src/model/util/invariant.js';
-import { addToSum } from '../../../src/model/util/multimap.js';
-import { checkGraph } from './graph.js';
-import { checkNamedQueues } from './queues.js';
-import { checkQueues } from './scheduling.js';
-import { checkSignals } from './signals.js';
-import { checkKinds } from './task-kinds.js';
+} from '../../../src/cluster/state/sizes.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.ts';
+import type { DroppedHistory } from '../../../src/cluster/state/steps/histories.ts';
+import { nextDeadline } from '../../../src/cluster/state/tasks/deadlines.ts';
+import { sumOutcomes } from '../../../src/cluster/state/tasks/finished.ts';
+import { hasTexts } from '../../../src/cluster/state/tasks/inputs-on-disk.ts';
+import { headBytes, type PackSummary } from '../../../src/cluster/state/tasks/pack-header.ts';
+import { payloadsOf } from '../../../src/cluster/state/tasks/payloads.ts';
+import { scopedKey } from '../../../src/cluster/state/tasks/unique-keys.ts';
+import { queueOf } from '../../../src/model/queue.ts';
+import { getWaitingRun, isDeferred } from '../../../src/model/schedule.ts';
+import { hasUndoBegun } from '../../../src/model/steps/undo.ts';
+import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/task.ts';
+import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../../../src/model/tasks/attempts.ts';
+import { isBeforeRollout } from '../../../src/model/tasks/kind.ts';
+import { invariant } from '../../../src/model/util/invariant.ts';
+import { addToSum } from '../../../src/model/util/multimap.ts';
+import { checkGraph } from './graph.ts';
+import { checkNamedQueues } from './queues.ts';
+import { checkQueues } from './scheduling.ts';
+import { checkSignals } from './signals.ts';
+import { checkKinds } from './task-kinds.ts';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {

@@ -1,9 +1,9 @@
-import { holdsTask } from '../../../src/cluster/codec/records.js';
-import { ALL_TASKS } from '../../../src/cluster/state/queues/paused.js';
-import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import { QUEUE_SETTINGS, queueOf } from '../../../src/model/queue.js';
-import { invariant } from '../../../src/model/util/invariant.js';
+import { holdsTask } from '../../../src/cluster/codec/records.ts';
+import { ALL_TASKS } from '../../../src/cluster/state/queues/paused.ts';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { QUEUE_SETTINGS, queueOf } from '../../../src/model/queue.ts';
+import { invariant } from '../../../src/model/util/invariant.ts';
 
 /** Checks that each task is what its kind says, and that only jobs count as jobs. */
 export function checkKinds(state: ClusterState): void {

@@ -1,6 +1,6 @@
-import type { Operation, RevisionOutput } from './history.js';
-import { check } from './linearizable.js';
-import { TASK, type TaskOutput } from './task-model.js';
+import type { Operation, RevisionOutput } from './history.ts';
+import { check } from './linearizable.ts';
+import { TASK, type TaskOutput } from './task-model.ts';
 
 export interface Judgement {
   /** Empty if the history is linearizable. */

@@ -7,12 +7,12 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
-import { seededRandom } from '../seeded-random.js';
-import { fromLine, type Operation, readHistory, toLine } from './history.js';
-import { judge } from './judge.js';
-import { type Call, check } from './linearizable.js';
-import { TASK, type TaskInput, type TaskOutput, type TaskState } from './task-model.js';
+import t from '../exact-tap.ts';
+import { seededRandom } from '../seeded-random.ts';
+import { fromLine, type Operation, readHistory, toLine } from './history.ts';
+import { judge } from './judge.ts';
+import { type Call, check } from './linearizable.ts';
+import { TASK, type TaskInput, type TaskOutput, type TaskState } from './task-model.ts';
 
 function toInput(name: Operation['op'], id: string, payload: string | null): Operation['input'] {
   if (name === 'revision') return null;

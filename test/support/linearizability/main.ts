@@ -1,5 +1,5 @@
-import { readHistory } from './history.js';
-import { judge } from './judge.js';
+import { readHistory } from './history.ts';
+import { judge } from './judge.ts';
 
 /**
  * Checks a history file: node dist/test/support/linearizability/main.js history.jsonl. Exits with 1

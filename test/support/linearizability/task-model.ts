@@ -1,5 +1,5 @@
-import type { CancelOutput, GetOutput, Operation, SubmitOutput } from './history.js';
-import type { Model } from './linearizable.js';
+import type { CancelOutput, GetOutput, Operation, SubmitOutput } from './history.ts';
+import type { Model } from './linearizable.ts';
 
 /**
  * One task id as a register: free, or taken by a payload for good, cancelled or not. No worker

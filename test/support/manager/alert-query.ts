@@ -1,6 +1,6 @@
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { AlertQuery } from '../../../src/manager/alerts/sources.js';
-import type { Scope } from '../../../src/model/access/scope.js';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { AlertQuery } from '../../../src/manager/alerts/sources.ts';
+import type { Scope } from '../../../src/model/access/scope.ts';
 
 /** Asks for the alerts of a scope at the state's own time. */
 export const toAlertQuery = (state: ClusterState, scope: Scope): AlertQuery => ({

@@ -1,18 +1,18 @@
-import type { Configuration } from '../../../raft/entry.js';
-import { type LogIndex, serverId } from '../../../raft/ids.js';
-import { plainConfiguration } from '../../../raft/membership.js';
+import type { Configuration } from '../../../raft/entry.ts';
+import { type LogIndex, serverId } from '../../../raft/ids.ts';
+import { plainConfiguration } from '../../../raft/membership.ts';
 import {
   encodeAddressBook,
   type ManagerEntry,
-} from '../../../src/manager/membership/address-book.js';
-import { Members } from '../../../src/manager/membership/known-managers.js';
+} from '../../../src/manager/membership/address-book.ts';
+import { Members } from '../../../src/manager/membership/known-managers.ts';
 import {
   DEFAULT_LIMITS,
   DEFAULT_TIMING,
   type Limits,
   type ManagerConfig,
   type Timing,
-} from '../../../src/manager/shared/config.js';
+} from '../../../src/manager/shared/config.ts';
 
 /**
  * A cluster whose managers have all joined, which is where most tests begin. Founding itself is

@@ -1,9 +1,9 @@
 /** A task with a child and a grandchild. Every input, result and error here contains "secret". */
 
-import { findRemains } from '../../../src/cluster/state/tasks/finished.js';
-import { taskId } from '../../../src/model/ids.js';
-import { children, job } from '../cluster/story.js';
-import { openStory, run } from './task-story.js';
+import { findRemains } from '../../../src/cluster/state/tasks/finished.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { children, job } from '../cluster/story.ts';
+import { openStory, run } from './task-story.ts';
 
 export const FAMILY = ['parent', 'kids', 'kids:0', 'grandkids', 'grandkids:0'];
 export const secretRun = { ...run, input: 'secret input' };

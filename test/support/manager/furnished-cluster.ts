@@ -3,11 +3,11 @@
  * and team A, whose tokens are limited to `a-*`, has work of its own beside B's. The node `shared`
  * runs the work of both teams, and the node `abandoned` has lost the token of B's worker.
  */
-import { toRecipient } from '../../../src/backups/keys.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { STORE } from '../backups/examples.js';
-import { ServiceCluster } from '../services/service-cluster.js';
+import { toRecipient } from '../../../src/backups/keys.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { STORE } from '../backups/examples.ts';
+import { ServiceCluster } from '../services/service-cluster.ts';
 import {
   createToken,
   handler,
@@ -17,7 +17,7 @@ import {
   reportOn,
   revoke,
   startChildren,
-} from './two-teams.js';
+} from './two-teams.ts';
 
 export const MARKER = 'zebra';
 const TEXT = `a ${MARKER} text`;

@@ -1,25 +1,25 @@
 /** The manager's real HTTP server with fake handlers, and helpers that call it. */
 
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
-import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
-import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
-import { HostCheck } from '../../../src/manager/api/http/host-check.js';
-import { Replies } from '../../../src/manager/api/http/replies.js';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.ts';
+import { BodyBudget } from '../../../src/manager/api/http/body-budget.ts';
+import { HostCheck } from '../../../src/manager/api/http/host-check.ts';
+import { Replies } from '../../../src/manager/api/http/replies.ts';
 import {
   createHttpServer,
   type HttpOptions,
   type HttpServer,
-} from '../../../src/manager/api/http/server.js';
-import { WorkQueue } from '../../../src/manager/overload/work-queue.js';
-import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
-import { API_ERRORS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
-import { type RouteName, routes } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import type { Test } from '../exact-tap.js';
-import { directoryOf, founded } from './bootstrapped.js';
-import { memoryLogger } from './process-helpers.js';
+} from '../../../src/manager/api/http/server.ts';
+import { WorkQueue } from '../../../src/manager/overload/work-queue.ts';
+import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.ts';
+import { API_ERRORS, type ErrorCode, type Problem } from '../../../src/protocol/errors.ts';
+import { type RouteName, routes } from '../../../src/protocol/routes.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import type { Test } from '../exact-tap.ts';
+import { directoryOf, founded } from './bootstrapped.ts';
+import { memoryLogger } from './process-helpers.ts';
 
 export interface Call {
   readonly name: RouteName;

@@ -2,26 +2,26 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../src/client/index.js';
-import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
-import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
-import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
-import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import { type OpenOptions, openManager } from '../../../src/manager/open.js';
-import type { ManagerOptions } from '../../../src/manager/options.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../../src/protocol/http.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import type { RequestResult, Transport } from '../../../src/protocol/transport.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import type { Test } from '../exact-tap.js';
-import { waitUntil } from '../wait.js';
-import { freePort } from './process-helpers.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.ts';
+import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.ts';
+import { createInitialCa } from '../../../src/manager/bootstrap/keyring.ts';
+import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.ts';
+import type { RunningManager } from '../../../src/manager/manager.ts';
+import { type OpenOptions, openManager } from '../../../src/manager/open.ts';
+import type { ManagerOptions } from '../../../src/manager/options.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../../../src/protocol/http.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { RequestResult, Transport } from '../../../src/protocol/transport.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import type { Test } from '../exact-tap.ts';
+import { waitUntil } from '../wait.ts';
+import { freePort } from './process-helpers.ts';
 
 /** Returns requests for tasks with the ids `tag-0`, `tag-1` and so on. */
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>

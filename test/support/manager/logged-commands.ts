@@ -1,7 +1,7 @@
-import { logIndex } from '../../../raft/ids.js';
-import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import type { Replica } from '../../../src/manager/replica/replica.js';
-import type { Command } from '../../../src/model/command.js';
+import { logIndex } from '../../../raft/ids.ts';
+import { decodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import type { Replica } from '../../../src/manager/replica/replica.ts';
+import type { Command } from '../../../src/model/command.ts';
 
 /** Reads the commands that a replica has written to its log after the entry `after`. */
 export async function readLoggedCommands(replica: Replica, after = 0): Promise<Command[]> {

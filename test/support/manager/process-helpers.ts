@@ -1,6 +1,6 @@
-import { freePort as freePortBut } from '../../../src/cli/lib/processes/children.js';
-import { encodeFrameHeader, type FrameType } from '../../../src/manager/peers/frames.js';
-import type { Logger, LogLevel } from '../../../src/shared/logger.js';
+import { freePort as freePortBut } from '../../../src/cli/lib/processes/children.ts';
+import { encodeFrameHeader, type FrameType } from '../../../src/manager/peers/frames.ts';
+import type { Logger, LogLevel } from '../../../src/shared/logger.ts';
 
 const taken = new Set<number>();
 

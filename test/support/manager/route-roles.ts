@@ -1,6 +1,6 @@
 /** The roles that may use each route. Written by hand, to catch a route with the wrong role. */
-import { ROLES, type Role } from '../../../src/model/access/credentials.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
+import { ROLES, type Role } from '../../../src/model/access/credentials.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
 
 const SEE = ['read', 'submit', 'execute', 'operate', 'admin'] as const;
 const SUBMIT = ['submit', 'execute', 'operate', 'admin'] as const;

@@ -1,14 +1,14 @@
 /** Three managers in virtual time, and a node whose reports the test writes by hand. */
 
-import { findTask } from '../../../src/cluster/queries/views.js';
-import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
-import { nodeId, session, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { BulkRoute } from '../../../src/protocol/routes/tasks.js';
-import type { JsonRoute } from '../../../src/protocol/routes.js';
-import { item } from '../cluster/replicas.js';
-import type { Entry } from '../cluster/story.js';
-import { VirtualCluster, type VirtualClusterOptions } from './virtual-cluster.js';
+import { findTask } from '../../../src/cluster/queries/views.ts';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.ts';
+import { nodeId, session, taskId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { BulkRoute } from '../../../src/protocol/routes/tasks.ts';
+import type { JsonRoute } from '../../../src/protocol/routes.ts';
+import { item } from '../cluster/replicas.ts';
+import type { Entry } from '../cluster/story.ts';
+import { VirtualCluster, type VirtualClusterOptions } from './virtual-cluster.ts';
 
 export const run = { type: 'handler', name: 'work' } as const;
 

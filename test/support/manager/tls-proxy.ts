@@ -3,9 +3,9 @@ import { once } from 'node:events';
 import { type AddressInfo, connect } from 'node:net';
 import { pipeline } from 'node:stream';
 import { createServer } from 'node:tls';
-import { createCa, issueCertificate } from '../../../src/manager/keys/certificates.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import type { Test } from '../exact-tap.js';
+import { createCa, issueCertificate } from '../../../src/manager/keys/certificates.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import type { Test } from '../exact-tap.ts';
 
 /**
  * Starts a proxy that ends TLS in front of a port on loopback, and returns the proxy's address.

@@ -3,13 +3,13 @@
  * calls go directly to the handlers, so they are not checked at the door. tokens.test.ts and
  * teams.test.ts check that door.
  */
-import type { CallContext } from '../../../src/manager/api/api.js';
-import type { Caller } from '../../../src/manager/shared/roles.js';
-import type { Role } from '../../../src/model/access/credentials.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import type { ServiceCluster } from '../services/service-cluster.js';
+import type { CallContext } from '../../../src/manager/api/api.ts';
+import type { Caller } from '../../../src/manager/shared/roles.ts';
+import type { Role } from '../../../src/model/access/credentials.ts';
+import { nodeId, taskId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import type { ServiceCluster } from '../services/service-cluster.ts';
 
 export const handler = (name: string) => ({ type: 'handler', name }) as const;
 export const program = (...argv: string[]) => ({ type: 'exec', argv }) as const;

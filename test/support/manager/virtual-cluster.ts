@@ -3,45 +3,45 @@
  * the clients and the workers by calling API handlers. Time passes only inside `wait`, `until` and
  * `elapse`, so a typical step is `await sim.wait(sim.submit(sim.leader))`.
  */
-import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
-import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
-import type { Message } from '../../../raft/message.js';
-import type { RaftOptions } from '../../../raft/raft-types.js';
-import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
-import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
-import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
-import type { HandlersOptions } from '../../../src/manager/api/handlers/options.js';
-import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
-import type { Notices } from '../../../src/manager/notify/leaderless.js';
-import { Notifier } from '../../../src/manager/notify/notifier.js';
-import type { Send } from '../../../src/manager/notify/send.js';
+import { decodeMessage, encodeMessage } from '../../../raft/codec.ts';
+import { type ServerId, serverId, type Term } from '../../../raft/ids.ts';
+import type { Message } from '../../../raft/message.ts';
+import type { RaftOptions } from '../../../raft/raft-types.ts';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.ts';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.ts';
+import { createHandlers } from '../../../src/manager/api/handlers/handlers.ts';
+import type { HandlersOptions } from '../../../src/manager/api/handlers/options.ts';
+import { WorkerRequests } from '../../../src/manager/api/workers/requests.ts';
+import type { Notices } from '../../../src/manager/notify/leaderless.ts';
+import { Notifier } from '../../../src/manager/notify/notifier.ts';
+import type { Send } from '../../../src/manager/notify/send.ts';
 import type {
   HandoffState,
   MachineStatus,
   PeerTransport,
   TransportEvents,
-} from '../../../src/manager/peers/transport.js';
-import { Replica } from '../../../src/manager/replica/replica.js';
-import type { DivergenceStore } from '../../../src/manager/replica/wiring.js';
-import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
-import { nodeId, session } from '../../../src/model/ids.js';
-import { getNewestVersion } from '../../../src/model/versions.js';
-import { problem, QuorateError } from '../../../src/protocol/errors.js';
-import type { RequestInput } from '../../../src/protocol/http.js';
-import type { JsonRoute, RouteName } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/schemas/workers.js';
-import type { Transport } from '../../../src/protocol/transport.js';
-import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
-import type { Logger } from '../../../src/shared/logger.js';
-import { decodeToJson } from '../../../src/shared/payload.js';
-import type { SnapshotReader } from '../../../storage/storage.js';
-import { createMemoryStore } from '../backups/memory-store.js';
-import { checkInvariants } from '../invariants/state.js';
-import { SimDisk } from '../simulated/disk.js';
-import { SimRandom } from '../simulated/random.js';
-import { type Process, Scheduler } from '../simulated/scheduler.js';
-import { configOf, directoryOf, type Founded, founded } from './bootstrapped.js';
+} from '../../../src/manager/peers/transport.ts';
+import { Replica } from '../../../src/manager/replica/replica.ts';
+import type { DivergenceStore } from '../../../src/manager/replica/wiring.ts';
+import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.ts';
+import { nodeId, session } from '../../../src/model/ids.ts';
+import { getNewestVersion } from '../../../src/model/versions.ts';
+import { problem, QuorateError } from '../../../src/protocol/errors.ts';
+import type { RequestInput } from '../../../src/protocol/http.ts';
+import type { JsonRoute, RouteName } from '../../../src/protocol/routes.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/schemas/workers.ts';
+import type { Transport } from '../../../src/protocol/transport.ts';
+import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.ts';
+import type { Logger } from '../../../src/shared/logger.ts';
+import { decodeToJson } from '../../../src/shared/payload.ts';
+import type { SnapshotReader } from '../../../storage/storage.ts';
+import { createMemoryStore } from '../backups/memory-store.ts';
+import { checkInvariants } from '../invariants/state.ts';
+import { SimDisk } from '../simulated/disk.ts';
+import { SimRandom } from '../simulated/random.ts';
+import { type Process, Scheduler } from '../simulated/scheduler.ts';
+import { configOf, directoryOf, type Founded, founded } from './bootstrapped.ts';
 
 export interface VirtualManager {
   readonly id: number;

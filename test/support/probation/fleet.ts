@@ -3,27 +3,27 @@
  * an instance, the fleet starts a worker with the handlers of that instance's program, such as `v1`.
  */
 
-import { LocalTransport } from '../../../src/client/transport/local.js';
-import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
-import { Replies } from '../../../src/manager/api/http/replies.js';
-import { LocalServer } from '../../../src/manager/api/local.js';
-import { describeProbation } from '../../../src/manager/services/probation-view.js';
-import { EVERYTHING } from '../../../src/model/access/scope.js';
-import { nodeId, session } from '../../../src/model/ids.js';
-import { isRollingOut, type RolloutState } from '../../../src/model/service.js';
-import { must } from '../../../src/model/util/invariant.js';
-import type { Handlers } from '../../../src/protocol/handlers.js';
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { formatRun } from '../../../src/protocol/text/run.js';
-import { sleep } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.js';
-import { Worker } from '../../../src/worker/worker.js';
-import { VirtualCluster } from '../manager/virtual-cluster.js';
-import { ServiceCluster } from '../services/service-cluster.js';
-import type { Process } from '../simulated/scheduler.js';
+import { LocalTransport } from '../../../src/client/transport/local.ts';
+import { BodyBudget } from '../../../src/manager/api/http/body-budget.ts';
+import { Replies } from '../../../src/manager/api/http/replies.ts';
+import { LocalServer } from '../../../src/manager/api/local.ts';
+import { describeProbation } from '../../../src/manager/services/probation-view.ts';
+import { EVERYTHING } from '../../../src/model/access/scope.ts';
+import { nodeId, session } from '../../../src/model/ids.ts';
+import { isRollingOut, type RolloutState } from '../../../src/model/service.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import type { Handlers } from '../../../src/protocol/handlers.ts';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { formatRun } from '../../../src/protocol/text/run.ts';
+import { sleep } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import { VirtualCluster } from '../manager/virtual-cluster.ts';
+import { ServiceCluster } from '../services/service-cluster.ts';
+import type { Process } from '../simulated/scheduler.ts';
 
 const ADDRESS = 'http://quorate.invalid';
 const STEP_MS = 200;

@@ -11,26 +11,26 @@ import {
   isPreferredInRollout,
   movesFailingSteps,
   needsRouting,
-} from '../../../src/cluster/queries/services/probation.js';
-import { hashString } from '../../../src/cluster/state/util/id-hash.js';
-import { describeProbation } from '../../../src/manager/services/probation-view.js';
-import { EVERYTHING, type Scope } from '../../../src/model/access/scope.js';
-import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
-import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
+} from '../../../src/cluster/queries/services/probation.ts';
+import { hashString } from '../../../src/cluster/state/util/id-hash.ts';
+import { describeProbation } from '../../../src/manager/services/probation-view.ts';
+import { EVERYTHING, type Scope } from '../../../src/model/access/scope.ts';
+import type { Command, Outcome, ReportItem } from '../../../src/model/command.ts';
+import { nodeId, type TaskId, taskId } from '../../../src/model/ids.ts';
 import {
   DEFAULT_UPDATE,
   type Service,
   type ServiceChange,
   type ServiceSettings,
-} from '../../../src/model/service.js';
-import { getTally } from '../../../src/model/services/probation.js';
-import type { AttemptOutcome } from '../../../src/model/task.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { NO_CHANGE, planService } from '../../../src/scheduler/services/reconcile.js';
-import { item, Replica, register, submit } from '../cluster/replicas.js';
-import { assign, type Entry, type Options, program, putService } from '../cluster/story.js';
+} from '../../../src/model/service.ts';
+import { getTally } from '../../../src/model/services/probation.ts';
+import type { AttemptOutcome } from '../../../src/model/task.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { NO_CHANGE, planService } from '../../../src/scheduler/services/reconcile.ts';
+import { item, Replica, register, submit } from '../cluster/replicas.ts';
+import { assign, type Entry, type Options, program, putService } from '../cluster/story.ts';
 
 type Registration = Parameters<typeof register>[1];
 

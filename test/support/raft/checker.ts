@@ -10,8 +10,8 @@ import {
   type SnapshotMeta,
   sameConfiguration,
   type WriteRequest,
-} from '../../../raft/index.js';
-import type { Disk, Network, Server } from './network.js';
+} from '../../../raft/index.ts';
+import type { Disk, Network, Server } from './network.ts';
 
 /** An entry as text, such as `2:command:a`. Equal entries have equal signatures. */
 const signatureOf = (entry: Entry): string =>

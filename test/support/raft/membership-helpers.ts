@@ -5,10 +5,10 @@ import {
   type Entry,
   encodeConfiguration,
   plainConfiguration,
-} from '../../../raft/index.js';
-import type { Test } from '../exact-tap.js';
-import { ix, OPTIONS, sid, tm } from './network.js';
-import { type AppendHeader, Solo } from './solo.js';
+} from '../../../raft/index.ts';
+import type { Test } from '../exact-tap.ts';
+import { ix, OPTIONS, sid, tm } from './network.ts';
+import { type AppendHeader, Solo } from './solo.ts';
 
 export const ELECTION_TICKS = OPTIONS.electionTicks;
 export const ids = (...servers: number[]) => servers.map(sid);

@@ -26,8 +26,8 @@ import {
   UNKNOWN_CLUSTER,
   type WriteRequest,
   type WriteSeq,
-} from '../../../raft/index.js';
-import { Checker } from './checker.js';
+} from '../../../raft/index.ts';
+import { Checker } from './checker.ts';
 
 export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 10, heartbeatTicks: 2 };
 export const text = (value: string): Uint8Array => new Uint8Array(Buffer.from(value));

@@ -19,8 +19,8 @@ import {
   type StepResult,
   type VoteRequest,
   type WriteRequest,
-} from '../../../raft/index.js';
-import { entry, ix, OPTIONS, sid, tm, voters } from './network.js';
+} from '../../../raft/index.ts';
+import { entry, ix, OPTIONS, sid, tm, voters } from './network.ts';
 
 /** Requires every field of a message. The core would ignore an incomplete one as malformed. */
 type AllFields<M extends Message> = Pick<M, 'type'> & Record<Exclude<keyof M, Address>, unknown>;

@@ -1,22 +1,22 @@
 /** The real `apply` and scheduler of a build, without log, disk or network. */
-import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { AssignedPair, Command } from '../../../src/model/command.js';
-import { nodeId, revision, taskId } from '../../../src/model/ids.js';
-import type { NodeSpec } from '../../../src/model/node.js';
-import type { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { importBuilt } from '../import-built.js';
+import type { SpecRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { AssignedPair, Command } from '../../../src/model/command.ts';
+import { nodeId, revision, taskId } from '../../../src/model/ids.ts';
+import type { NodeSpec } from '../../../src/model/node.ts';
+import type { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { importBuilt } from '../import-built.ts';
 
-export type Build = typeof import('../../../src/cluster/commands/apply.js') &
-  typeof import('../../../src/cluster/commands/tasks/spec.js') &
-  typeof import('../../../src/cluster/state/state.js') &
-  typeof import('../../../src/cluster/state/usage.js') &
-  typeof import('../../../src/cluster/queries/nodes/failing-nodes.js') &
-  typeof import('../../../src/scheduler/timers.js') &
-  typeof import('../../../src/model/node.js') &
-  typeof import('../../../src/model/task.js') &
-  typeof import('../../../src/model/versions.js') &
-  typeof import('../../../src/scheduler/scheduler.js');
+export type Build = typeof import('../../../src/cluster/commands/apply.ts') &
+  typeof import('../../../src/cluster/commands/tasks/spec.ts') &
+  typeof import('../../../src/cluster/state/state.ts') &
+  typeof import('../../../src/cluster/state/usage.ts') &
+  typeof import('../../../src/cluster/queries/nodes/failing-nodes.ts') &
+  typeof import('../../../src/scheduler/timers.ts') &
+  typeof import('../../../src/model/node.ts') &
+  typeof import('../../../src/model/task.ts') &
+  typeof import('../../../src/model/versions.ts') &
+  typeof import('../../../src/scheduler/scheduler.ts');
 
 export async function loadBuild(root: string): Promise<Build> {
   const modules = [

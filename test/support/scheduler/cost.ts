@@ -1,5 +1,5 @@
 /** The CPU time of scheduling under a backlog that fits nowhere. */
-import { gpuNode, type ReplayCluster } from './cluster.js';
+import { gpuNode, type ReplayCluster } from './cluster.ts';
 
 /** All GPUs are busy with the tasks `busy0`..., and each pending task asks for other memory. */
 export function createBacklog(cluster: ReplayCluster, nodes: number, pending: number): void {

@@ -1,10 +1,10 @@
-import { anyPlaceable } from '../../../src/cluster/state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { AssignedPair } from '../../../src/model/command.js';
-import type { NodeId } from '../../../src/model/ids.js';
-import type { ClusterTime } from '../../../src/model/time.js';
-import type { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { anyPlaceable } from '../../../src/cluster/state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { AssignedPair } from '../../../src/model/command.ts';
+import type { NodeId } from '../../../src/model/ids.ts';
+import type { ClusterTime } from '../../../src/model/time.ts';
+import type { InFlight } from '../../../src/scheduler/in-flight/in-flight.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
 
 /** Whether a task waits for a node. A plan may still be empty if nothing fits. */
 export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state.queues);

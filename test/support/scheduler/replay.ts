@@ -1,7 +1,7 @@
 /** Replays a trace of tasks, either until the cluster is full or at their times of arrival. */
-import { Heap } from '../../../src/cluster/state/util/heap.js';
-import type { NodeSpec } from '../../../src/model/node.js';
-import type { ReplayCluster, Request } from './cluster.js';
+import { Heap } from '../../../src/cluster/state/util/heap.ts';
+import type { NodeSpec } from '../../../src/model/node.ts';
+import type { ReplayCluster, Request } from './cluster.ts';
 
 export const gpusOf = (request: Request): number => request.devices?.['gpu'] ?? 0;
 export const mean = (values: readonly number[]): number =>

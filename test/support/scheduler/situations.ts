@@ -1,8 +1,8 @@
 /** Random situations with failing tasks, played in virtual time on the real state and scheduler. */
-import { Heap } from '../../../src/cluster/state/util/heap.js';
-import type { Command } from '../../../src/model/command.js';
-import { SimRandom } from '../simulated/random.js';
-import { type Build, ReplayCluster } from './cluster.js';
+import { Heap } from '../../../src/cluster/state/util/heap.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { SimRandom } from '../simulated/random.ts';
+import { type Build, ReplayCluster } from './cluster.ts';
 
 export const FAMILIES = [
   'bad inputs',

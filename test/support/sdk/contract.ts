@@ -14,9 +14,9 @@ import {
   type TasksRejectedError,
   type Worker,
   withMiddleware,
-} from '../../../src/index.js';
-import { MAX_JSON_DEPTH } from '../../../src/model/task.js';
-import type { Test } from '../exact-tap.js';
+} from '../../../src/index.ts';
+import { MAX_JSON_DEPTH } from '../../../src/model/task.ts';
+import type { Test } from '../exact-tap.ts';
 
 export interface Subject {
   createClient(options?: Pick<QuorateClientOptions, 'handlers' | 'middleware'>): QuorateClient;

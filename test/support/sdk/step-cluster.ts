@@ -1,6 +1,6 @@
-import type { CheckedHandler, Handler } from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import type { Test } from '../exact-tap.js';
+import type { CheckedHandler, Handler } from '../../../src/index.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import type { Test } from '../exact-tap.ts';
 
 /** The time at which the virtual clock starts. */
 export const START = 2_000_000_000_000;

@@ -1,4 +1,4 @@
-import type { StreamEvent } from '../../../src/index.js';
+import type { StreamEvent } from '../../../src/index.ts';
 
 function describe(event: StreamEvent): string {
   if (event.type === 'chunk') return `${event.step}: ${event.value}`;

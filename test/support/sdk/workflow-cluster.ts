@@ -1,7 +1,7 @@
 /** The cluster and the handlers of workflows.test.ts. */
-import { defineHandlers, type HandlerContext, NonRetryableError } from '../../../src/index.js';
-import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
-import type { Test } from '../exact-tap.js';
+import { defineHandlers, type HandlerContext, NonRetryableError } from '../../../src/index.ts';
+import { createTestCluster, type TestCluster } from '../../../src/testing/index.ts';
+import type { Test } from '../exact-tap.ts';
 
 /** The time at which the virtual clock starts. */
 export const START = 2e12;

@@ -1,7 +1,7 @@
 /** Parts of the definitions of services, for the tests on a StateCluster. */
 
-import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { type NodeOptions, StateCluster } from './state-cluster.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { type NodeOptions, StateCluster } from './state-cluster.ts';
 
 export const GLOBAL = { mode: 'global' } as const;
 export const EXCLUSIVE = { exclusive: true };

@@ -1,15 +1,15 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { NodeEntry } from '../../../src/cluster/state/state.js';
-import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
-import type { Caller } from '../../../src/manager/shared/roles.js';
-import type { Role } from '../../../src/model/access/credentials.js';
-import type { NodeId } from '../../../src/model/ids.js';
-import type { ApplicationHosts } from '../../../src/model/services/addresses.js';
-import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { type Reader, running, VirtualCluster } from '../manager/virtual-cluster.js';
+import type { NodeEntry } from '../../../src/cluster/state/state.ts';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.ts';
+import type { Caller } from '../../../src/manager/shared/roles.ts';
+import type { Role } from '../../../src/model/access/credentials.ts';
+import type { NodeId } from '../../../src/model/ids.ts';
+import type { ApplicationHosts } from '../../../src/model/services/addresses.ts';
+import { isSameVolume, type VolumeRef } from '../../../src/model/volume.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { type Reader, running, VirtualCluster } from '../manager/virtual-cluster.ts';
 
 /** Virtual time passes in steps of this length, and the workers act between two steps. */
 const STEP_MS = 50;

@@ -15,32 +15,32 @@ import assert from 'node:assert/strict';
 import {
   type ObservedInstance,
   observeAll,
-} from '../../../src/cluster/queries/services/services.js';
-import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import type { CallContext } from '../../../src/manager/api/api.js';
-import { deploymentHandlers } from '../../../src/manager/api/handlers/deployments/deployments.js';
-import type { HandlersOptions } from '../../../src/manager/api/handlers/options.js';
-import { parseSchedule } from '../../../src/manager/api/handlers/schedules/spec.js';
-import { serviceHandlers } from '../../../src/manager/api/handlers/services/services.js';
-import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.js';
-import { EVERYTHING, type Scope } from '../../../src/model/access/scope.js';
-import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import { findValue } from '../../../src/model/secret.js';
-import { getVersion, type InstanceStatus, type Service } from '../../../src/model/service.js';
-import { getStopCause } from '../../../src/model/tasks/attempts.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { VERSIONS } from '../../../src/model/versions.js';
-import { RELEASE_MARK } from '../../../src/model/worker-features.js';
-import type { ScheduleBody } from '../../../src/protocol/schemas/schedules.js';
-import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { findObstacle } from '../../../src/scheduler/services/obstacles.js';
-import { planService } from '../../../src/scheduler/services/reconcile.js';
-import type { ServiceContext } from '../../../src/scheduler/services/spread.js';
-import { item, Replica, register, submit } from '../cluster/replicas.js';
-import { configOf, founded } from '../manager/bootstrapped.js';
-import { SimRandom } from '../simulated/random.js';
+} from '../../../src/cluster/queries/services/services.ts';
+import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.ts';
+import type { CallContext } from '../../../src/manager/api/api.ts';
+import { deploymentHandlers } from '../../../src/manager/api/handlers/deployments/deployments.ts';
+import type { HandlersOptions } from '../../../src/manager/api/handlers/options.ts';
+import { parseSchedule } from '../../../src/manager/api/handlers/schedules/spec.ts';
+import { serviceHandlers } from '../../../src/manager/api/handlers/services/services.ts';
+import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.ts';
+import { EVERYTHING, type Scope } from '../../../src/model/access/scope.ts';
+import type { Command, Outcome, ReportItem } from '../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../src/model/ids.ts';
+import { findValue } from '../../../src/model/secret.ts';
+import { getVersion, type InstanceStatus, type Service } from '../../../src/model/service.ts';
+import { getStopCause } from '../../../src/model/tasks/attempts.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { VERSIONS } from '../../../src/model/versions.ts';
+import { RELEASE_MARK } from '../../../src/model/worker-features.ts';
+import type { ScheduleBody } from '../../../src/protocol/schemas/schedules.ts';
+import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { findObstacle } from '../../../src/scheduler/services/obstacles.ts';
+import { planService } from '../../../src/scheduler/services/reconcile.ts';
+import type { ServiceContext } from '../../../src/scheduler/services/spread.ts';
+import { item, Replica, register, submit } from '../cluster/replicas.ts';
+import { configOf, founded } from '../manager/bootstrapped.ts';
+import { SimRandom } from '../simulated/random.ts';
 
 export const SECOND = 1000;
 /** The defaults of `define`. They are short, so that a story needs few steps. */

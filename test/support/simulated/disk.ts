@@ -1,7 +1,7 @@
-import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
-import type { Clock } from '../../../src/shared/clock.js';
-import { fraction, type Random } from '../../../src/shared/random.js';
-import { MAX_UNVERIFIED_STARTS } from '../../../storage/deferred-tables.js';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.ts';
+import type { Clock } from '../../../src/shared/clock.ts';
+import { fraction, type Random } from '../../../src/shared/random.ts';
+import { MAX_UNVERIFIED_STARTS } from '../../../storage/deferred-tables.ts';
 import type {
   Deferral,
   Device,
@@ -9,14 +9,14 @@ import type {
   DeviceRecord,
   ReadView,
   ScanRange,
-} from '../../../storage/device.js';
-import { openStorage } from '../../../storage/engine.js';
-import { decodeHead, headHash } from '../../../storage/head.js';
-import { stateKey } from '../../../storage/keys.js';
-import { decodePosition, isHeadConsistent, newestPosition } from '../../../storage/position.js';
-import { isRecordIntact } from '../../../storage/record.js';
-import type { EngineOptions } from '../../../storage/recover.js';
-import { type KeyRange, type Storage, StorageError } from '../../../storage/storage.js';
+} from '../../../storage/device.ts';
+import { openStorage } from '../../../storage/engine.ts';
+import { decodeHead, headHash } from '../../../storage/head.ts';
+import { stateKey } from '../../../storage/keys.ts';
+import { decodePosition, isHeadConsistent, newestPosition } from '../../../storage/position.ts';
+import { isRecordIntact } from '../../../storage/record.ts';
+import type { EngineOptions } from '../../../storage/recover.ts';
+import { type KeyRange, type Storage, StorageError } from '../../../storage/storage.ts';
 
 export interface SimDiskOptions {
   readonly clock: Clock;

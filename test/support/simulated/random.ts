@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/shared/random.js';
+import type { Random } from '../../../src/shared/random.ts';
 
 /** 32-bit FNV-1a. Derives seeds from labels and feeds the trace hash. */
 export function hashText(text: string, from = 0x811c9dc5): number {

@@ -1,7 +1,7 @@
-import { Heap } from '../../../src/cluster/state/util/heap.js';
-import type { Clock, Timer } from '../../../src/shared/clock.js';
-import { SimFailure } from './failure.js';
-import { hashText } from './random.js';
+import { Heap } from '../../../src/cluster/state/util/heap.ts';
+import type { Clock, Timer } from '../../../src/shared/clock.ts';
+import { SimFailure } from './failure.ts';
+import { hashText } from './random.ts';
 
 const MAX_REQUESTS = 1_000_000;
 

@@ -1,7 +1,7 @@
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { type Contract, contracts } from '../../../src/protocol/http.js';
-import type { RouteName } from '../../../src/protocol/routes.js';
+import { type Contract, contracts } from '../../../src/protocol/http.ts';
+import type { RouteName } from '../../../src/protocol/routes.ts';
 
 interface Check {
   Check(value: unknown): boolean;

@@ -13,10 +13,10 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import type { Random } from '../../../src/shared/random.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { type Storage, StorageError } from '../../../storage/storage.js';
-import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './builders.js';
+import type { Random } from '../../../src/shared/random.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import { type Storage, StorageError } from '../../../storage/storage.ts';
+import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './builders.ts';
 
 /** The index up to which the log of a specimen is compacted. */
 export const SPECIMEN_BASE = 40;

@@ -1,16 +1,16 @@
 /** Builders of entries, batches and states for the storage tests. */
 
-import type { WriteRequest } from '../../../raft/effects.js';
-import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
-import { type LogIndex, logIndex, serverId, term, writeSeq } from '../../../raft/ids.js';
-import type { Random } from '../../../src/shared/random.js';
-import type { EngineOptions } from '../../../storage/recover.js';
+import type { WriteRequest } from '../../../raft/effects.ts';
+import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.ts';
+import { type LogIndex, logIndex, serverId, term, writeSeq } from '../../../raft/ids.ts';
+import type { Random } from '../../../src/shared/random.ts';
+import type { EngineOptions } from '../../../storage/recover.ts';
 import type {
   SnapshotReader,
   StateChange,
   Storage,
   StorageBatch,
-} from '../../../storage/storage.js';
+} from '../../../storage/storage.ts';
 
 export const CONFIGURATION: Configuration = {
   voters: [serverId(1), serverId(2), serverId(3)],

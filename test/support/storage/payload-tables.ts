@@ -3,9 +3,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Level } from 'level';
-import type { Compactable } from '../../../storage/compactor.js';
-import { END_KEY, HEAD_KEY, parseStateKey } from '../../../storage/keys.js';
-import { type Manifest, parseManifest, readLog } from '../../../storage/leveldb/log.js';
+import type { Compactable } from '../../../storage/compactor.ts';
+import { END_KEY, HEAD_KEY, parseStateKey } from '../../../storage/keys.ts';
+import { type Manifest, parseManifest, readLog } from '../../../storage/leveldb/log.ts';
 
 /** Opens the database without our checks, and with the smallest tables that LevelDB allows. */
 export async function withLevel(

@@ -1,9 +1,9 @@
 /** A reference model of the storage, and random batches to apply to both. */
 
-import type { Entry } from '../../../raft/entry.js';
-import type { Random } from '../../../src/shared/random.js';
-import type { Storage, StorageBatch } from '../../../storage/storage.js';
-import { batch, entry, hard, meta, put, readAll, show, state, writeRequest } from './builders.js';
+import type { Entry } from '../../../raft/entry.ts';
+import type { Random } from '../../../src/shared/random.ts';
+import type { Storage, StorageBatch } from '../../../storage/storage.ts';
+import { batch, entry, hard, meta, put, readAll, show, state, writeRequest } from './builders.ts';
 
 /** The contents of a storage as plain data, for comparison before and after crashes. */
 export interface Picture {

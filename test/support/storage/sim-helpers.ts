@@ -2,10 +2,10 @@
  * The simulator's disk completes its work only when the clock moves. These helpers move the clock.
  */
 
-import type { Storage } from '../../../storage/storage.js';
-import type { ManualClock } from '../manual-clock.js';
-import type { SimDisk } from '../simulated/disk.js';
-import { batch, OPTIONS } from './builders.js';
+import type { Storage } from '../../../storage/storage.ts';
+import type { ManualClock } from '../manual-clock.ts';
+import type { SimDisk } from '../simulated/disk.ts';
+import { batch, OPTIONS } from './builders.ts';
 
 export const settled = (): Promise<void> =>
   new Promise((done) => {

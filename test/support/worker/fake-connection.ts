@@ -1,8 +1,8 @@
-import { Managers } from '../../../src/client/managers/find-leader.js';
-import type { Transport } from '../../../src/protocol/transport.js';
-import type { Clock, Timer } from '../../../src/shared/clock.js';
-import type { Random } from '../../../src/shared/random.js';
-import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.js';
+import { Managers } from '../../../src/client/managers/find-leader.ts';
+import type { Transport } from '../../../src/protocol/transport.ts';
+import type { Clock, Timer } from '../../../src/shared/clock.ts';
+import type { Random } from '../../../src/shared/random.ts';
+import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.ts';
 
 /**
  * A worker's connection to a fake cluster that supports only calls. It looks the leader up, and

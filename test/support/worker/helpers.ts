@@ -1,18 +1,18 @@
-import { RUN_OPTIONS } from '../../../src/model/task.js';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import type { Logger } from '../../../src/shared/logger.js';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import type { Logger } from '../../../src/shared/logger.ts';
 import {
   defineHandlers,
   type HandlerContext,
   Worker,
   type WorkerOptions,
-} from '../../../src/worker/index.js';
-import { FakeCluster } from '../client/fake-cluster.js';
-import type { Test } from '../exact-tap.js';
-import { ManualClock } from '../manual-clock.js';
-import { seededRandom } from '../seeded-random.js';
-import { createFakeConnection } from './fake-connection.js';
+} from '../../../src/worker/index.ts';
+import { FakeCluster } from '../client/fake-cluster.ts';
+import type { Test } from '../exact-tap.ts';
+import { ManualClock } from '../manual-clock.ts';
+import { seededRandom } from '../seeded-random.ts';
+import { createFakeConnection } from './fake-connection.ts';
 
 /** One attempt of handler `h`, as a manager gives it to a worker. */
 export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => ({

@@ -1,15 +1,15 @@
 /** A handler executor on the real event loop, with one task whose history is an array. */
-import type { HistoryEntry } from '../../../src/model/steps/history.js';
-import { RUN_OPTIONS } from '../../../src/model/task.js';
-import type { Handler, HandlerContext } from '../../../src/protocol/handlers.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import type { ExecutorHooks, HistoryPort } from '../../../src/worker/executors/executor.js';
-import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
-import { KeptRuns } from '../../../src/worker/executors/handler/kept-runs.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import type { AttemptResources } from '../../../src/worker/resources/attempt-resources.js';
+import type { HistoryEntry } from '../../../src/model/steps/history.ts';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
+import type { Handler, HandlerContext } from '../../../src/protocol/handlers.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import type { ExecutorHooks, HistoryPort } from '../../../src/worker/executors/executor.ts';
+import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.ts';
+import { KeptRuns } from '../../../src/worker/executors/handler/kept-runs.ts';
+import { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import type { AttemptResources } from '../../../src/worker/resources/attempt-resources.ts';
 
 /** Makes the history long enough for its run to be kept. */
 export const fill = ({ step }: Pick<HandlerContext, 'step'>): Promise<unknown> =>

@@ -2,21 +2,21 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { formatErrorChain } from '../../../src/model/tasks/error-text.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import type { Logger } from '../../../src/shared/logger.js';
-import { decodeValue, encodeValue } from '../../../src/shared/payload.js';
-import { createHandlers } from '../../../src/worker/create-handlers.js';
-import type { ProcessPool } from '../../../src/worker/executors/handler/processes/pool.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import type { HandlerOptions } from '../../../src/worker/options.js';
-import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
-import { temporary } from '../e2e/cluster.js';
-import type { Test } from '../exact-tap.js';
-import { ManualClock } from '../manual-clock.js';
-import { PYTHON } from '../python.js';
-import { waitFor } from '../wait.js';
-import { assignment } from './helpers.js';
+import { formatErrorChain } from '../../../src/model/tasks/error-text.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import type { Logger } from '../../../src/shared/logger.ts';
+import { decodeValue, encodeValue } from '../../../src/shared/payload.ts';
+import { createHandlers } from '../../../src/worker/create-handlers.ts';
+import type { ProcessPool } from '../../../src/worker/executors/handler/processes/pool.ts';
+import { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import type { HandlerOptions } from '../../../src/worker/options.ts';
+import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.ts';
+import { temporary } from '../e2e/cluster.ts';
+import type { Test } from '../exact-tap.ts';
+import { ManualClock } from '../manual-clock.ts';
+import { PYTHON } from '../python.ts';
+import { waitFor } from '../wait.ts';
+import { assignment } from './helpers.ts';
 
 /** `evaluate` runs its input as the body of a handler. */
 export const TASKS = `import os, sys, time

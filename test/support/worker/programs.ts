@@ -3,16 +3,16 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ProgramOptions } from '../../../src/model/task.js';
-import { RUN_OPTIONS } from '../../../src/model/task.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
-import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
-import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import type { Test } from '../exact-tap.js';
+import type { ProgramOptions } from '../../../src/model/task.ts';
+import { RUN_OPTIONS } from '../../../src/model/task.ts';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { ExecExecutor } from '../../../src/worker/executors/exec/exec.ts';
+import type { Isolation } from '../../../src/worker/executors/exec/launcher.ts';
+import type { RunningAttempt } from '../../../src/worker/executors/executor.ts';
+import { AttemptOutput } from '../../../src/worker/executors/output.ts';
+import type { Test } from '../exact-tap.ts';
 
 /** A temporary directory that is deleted after the test. */
 export function folder(t: Test): string {

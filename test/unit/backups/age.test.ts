@@ -1,15 +1,15 @@
 /** Backups are encrypted as streams in the age format, with the cluster's recovery key. */
 
 import { buffer } from 'node:stream/consumers';
-import { decrypt, encrypt } from '../../../src/backups/age.js';
+import { decrypt, encrypt } from '../../../src/backups/age.ts';
 import {
   parseRecoveryKeys,
   toAgeIdentity,
   toPublicKey,
   toRecipient,
-} from '../../../src/backups/keys.js';
-import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
-import t from '../../support/exact-tap.js';
+} from '../../../src/backups/keys.ts';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
+import t from '../../support/exact-tap.ts';
 
 const { text, publicKey } = createRecoveryKey();
 const RECIPIENT = toRecipient(publicKey);

@@ -1,8 +1,8 @@
 /** A file with Windows line endings leaves a carriage return at the end of each variable. */
-import { readStoreCredentials } from '../../../src/backups/credentials.js';
-import { compileValidator } from '../../../src/manager/api/http/validate.js';
-import { SetBackupStoreBodySchema } from '../../../src/protocol/backups/store-schemas.js';
-import t from '../../support/exact-tap.js';
+import { readStoreCredentials } from '../../../src/backups/credentials.ts';
+import { compileValidator } from '../../../src/manager/api/http/validate.ts';
+import { SetBackupStoreBodySchema } from '../../../src/protocol/backups/store-schemas.ts';
+import t from '../../support/exact-tap.ts';
 
 t.test('a malformed variable is named, and its value is not shown', async (t) => {
   const env = { AWS_ACCESS_KEY_ID: 'hunter1', AWS_SECRET_ACCESS_KEY: 'hunter2' };

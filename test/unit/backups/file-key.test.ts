@@ -1,7 +1,7 @@
 /** Our reader of age headers must agree with the library that writes those headers. */
 import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { openFileKey } from '../../../src/backups/file-key.js';
-import t from '../../support/exact-tap.js';
+import { openFileKey } from '../../../src/backups/file-key.ts';
+import t from '../../support/exact-tap.ts';
 
 async function writeHeader(...identities: string[]): Promise<Buffer> {
   const encrypter = new Encrypter();

@@ -2,10 +2,10 @@
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { S3Store } from '../../../src/backups/s3.js';
-import { describeRefusal } from '../../../src/backups/s3-errors.js';
-import { toPart } from '../../../src/backups/upload.js';
-import t from '../../support/exact-tap.js';
+import { S3Store } from '../../../src/backups/s3.ts';
+import { describeRefusal } from '../../../src/backups/s3-errors.ts';
+import { toPart } from '../../../src/backups/upload.ts';
+import t from '../../support/exact-tap.ts';
 
 const toXml = (code: string, message: string): string =>
   `<Error><Code>${code}</Code><Message>${message}</Message></Error>`;

@@ -3,14 +3,14 @@
  * wiped. Retention then spares the predecessor for a while.
  */
 
-import { listBackups } from '../../../src/backups/catalog.js';
-import { createBackupName, toKey } from '../../../src/backups/layout.js';
-import { prune } from '../../../src/backups/retention.js';
-import { listCollapses } from '../../../src/backups/shrunken-backups.js';
-import { toPart, writeManifest } from '../../../src/backups/upload.js';
-import type { BackupManifest } from '../../../src/model/backups/store.js';
-import { createMemoryStore } from '../../support/backups/memory-store.js';
-import t from '../../support/exact-tap.js';
+import { listBackups } from '../../../src/backups/catalog.ts';
+import { createBackupName, toKey } from '../../../src/backups/layout.ts';
+import { prune } from '../../../src/backups/retention.ts';
+import { listCollapses } from '../../../src/backups/shrunken-backups.ts';
+import { toPart, writeManifest } from '../../../src/backups/upload.ts';
+import type { BackupManifest } from '../../../src/model/backups/store.ts';
+import { createMemoryStore } from '../../support/backups/memory-store.ts';
+import t from '../../support/exact-tap.ts';
 
 const DAY_MS = 86_400_000;
 const SOURCE = { clusterId: 'c', timeline: '1.a', volume: { name: 'db', id: 'first' } };

@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, Socket } from 'node:net';
-import { S3Store } from '../../../src/backups/s3.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { waitFor } from '../../support/wait.js';
+import { S3Store } from '../../../src/backups/s3.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { waitFor } from '../../support/wait.ts';
 
 const BYTES = 500;
 

@@ -8,8 +8,8 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { promisify } from 'node:util';
-import { openStore } from '../../../src/backups/store.js';
-import { slow } from '../../support/slow.js';
+import { openStore } from '../../../src/backups/store.ts';
+import { slow } from '../../support/slow.ts';
 
 const ADDRESS = { to: 's3://bucket', endpoint: 'http://127.0.0.1:9', region: 'here' };
 const CREDENTIALS = { accessKeyId: 'id', secretAccessKey: 'secret' };

@@ -1,8 +1,8 @@
 /** What completion offers. test/e2e/cli/completion.test.ts presses Tab in real shells. */
 import type { Command } from 'commander';
-import { COMMANDS } from '../../../src/cli/commands.js';
-import { complete } from '../../../src/cli/complete.js';
-import t from '../../support/exact-tap.js';
+import { COMMANDS } from '../../../src/cli/commands.ts';
+import { complete } from '../../../src/cli/complete.ts';
+import t from '../../support/exact-tap.ts';
 
 /** The words that Tab offers at the end of `line`. `:files` tells the shell to offer file names. */
 const wordsFor = async (line: string): Promise<string[]> =>

@@ -1,13 +1,13 @@
 /** The help and the docs agree with the code. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { parseDurationFlag } from '../../../src/cli/lib/flags/parse.js';
-import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { taskId } from '../../../src/model/ids.js';
-import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
-import { EXIT } from '../../../src/terminal/exit.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { parseDurationFlag } from '../../../src/cli/lib/flags/parse.ts';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.ts';
+import { EXIT } from '../../../src/terminal/exit.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const text = readFileSync(join(packageRoot(), 'docs/reference/cli.md'), 'utf8');
 
@@ -23,7 +23,7 @@ const rowsOf = (markdown: string): string[] =>
 const cellsOf = (row: string): string[] => row.split(/(?<!\\)\|/);
 
 t.test('the defaults that a manager applies are given in --help', async (t) => {
-  const { command } = await import('../../../src/cli/commands/submit.js');
+  const { command } = await import('../../../src/cli/commands/submit.ts');
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
     '--priority': spec.options.priority,

@@ -5,11 +5,11 @@
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { getCommands } from '../../e2e/installer/guide.js';
-import t from '../../support/exact-tap.js';
-import { PACKED_FILE, usePackedFile } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { containing } from '../../support/pattern.js';
+import { getCommands } from '../../e2e/installer/guide.ts';
+import t from '../../support/exact-tap.ts';
+import { PACKED_FILE, usePackedFile } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
 
 t.test('the first release takes thirteen commands, and a later release takes two', async (t) => {
   t.equal(getCommands(/^\d/).length, 13);

@@ -8,10 +8,10 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { overview } from '../../../src/cli/commands.js';
-import { program } from '../../../src/cli/program.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { overview } from '../../../src/cli/commands.ts';
+import { program } from '../../../src/cli/program.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const root = packageRoot();
 const MAIN = join(root, 'dist/src/cli/main.js');

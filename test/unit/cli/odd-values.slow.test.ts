@@ -1,14 +1,14 @@
 /** Whatever YAML can express is accepted, or is refused with an error that has a code. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
-import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { parseClusterFile } from '../../../src/installer/cluster-file.js';
-import { QuorateError } from '../../../src/protocol/errors.js';
-import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
-import { UsageError } from '../../../src/terminal/exit.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t from '../../support/exact-tap.js';
+import { listKnownSettings } from '../../../src/cli/commands/cluster.ts';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.ts';
+import { parseClusterFile } from '../../../src/installer/cluster-file.ts';
+import { QuorateError } from '../../../src/protocol/errors.ts';
+import { ManifestSchema } from '../../../src/protocol/schemas/services.ts';
+import { UsageError } from '../../../src/terminal/exit.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t from '../../support/exact-tap.ts';
 
 const VALUES = [
   ...['9007199254740993', '-9007199254740993', '9'.repeat(400), '1e308', '1e999', '.nan', '-0'],

@@ -1,33 +1,33 @@
 /** What the CLI prints for tables and tasks, its exit codes, and the task lines that it reads. */
-import { formatExplanation } from '../../../src/cli/commands/explain.js';
-import { formatFailure, toTaskExitCode } from '../../../src/cli/commands/run.js';
-import handlers from '../../../src/cli/lib/sample-handlers.js';
-import { formatTaskState } from '../../../src/cli/lib/tasks/progress.js';
-import { parseTaskLine } from '../../../src/cli/lib/tasks/submit-file.js';
+import { formatExplanation } from '../../../src/cli/commands/explain.ts';
+import { formatFailure, toTaskExitCode } from '../../../src/cli/commands/run.ts';
+import handlers from '../../../src/cli/lib/sample-handlers.ts';
+import { formatTaskState } from '../../../src/cli/lib/tasks/progress.ts';
+import { parseTaskLine } from '../../../src/cli/lib/tasks/submit-file.ts';
 import {
   formatLabels,
   formatRun,
   formatTaskDetail,
   formatTaskTable,
-} from '../../../src/cli/lib/text/describe.js';
-import { formatProgressLine } from '../../../src/cli/lib/text/progress-bar.js';
-import { formatFields, formatTable } from '../../../src/cli/lib/text/table.js';
-import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { compileValidator } from '../../../src/manager/api/http/validate.js';
-import { taskId } from '../../../src/model/ids.js';
-import { TASK_ROWS } from '../../../src/model/options/task.js';
-import { TASK_OPTIONS } from '../../../src/model/task.js';
-import { optionsOf } from '../../../src/model/tasks/spec.js';
-import { pluralize } from '../../../src/model/text/counts.js';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
+} from '../../../src/cli/lib/text/describe.ts';
+import { formatProgressLine } from '../../../src/cli/lib/text/progress-bar.ts';
+import { formatFields, formatTable } from '../../../src/cli/lib/text/table.ts';
+import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { compileValidator } from '../../../src/manager/api/http/validate.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import { TASK_ROWS } from '../../../src/model/options/task.ts';
+import { TASK_OPTIONS } from '../../../src/model/task.ts';
+import { optionsOf } from '../../../src/model/tasks/spec.ts';
+import { pluralize } from '../../../src/model/text/counts.ts';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
 import {
   type Explanation,
   TaskRequestSchema,
   type TaskView,
-} from '../../../src/protocol/schemas/tasks.js';
-import { formatError } from '../../../src/terminal/exit.js';
-import { formatCount, formatDuration } from '../../../src/terminal/output.js';
-import t from '../../support/exact-tap.js';
+} from '../../../src/protocol/schemas/tasks.ts';
+import { formatError } from '../../../src/terminal/exit.ts';
+import { formatCount, formatDuration } from '../../../src/terminal/output.ts';
+import t from '../../support/exact-tap.ts';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 

@@ -4,11 +4,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { program } from '../../../src/cli/program.js';
-import { routes } from '../../../src/protocol/routes.js';
-import { DOC_PAGES } from '../../support/doc-pages.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { program } from '../../../src/cli/program.ts';
+import { routes } from '../../../src/protocol/routes.ts';
+import { DOC_PAGES } from '../../support/doc-pages.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const root = packageRoot();
 // cli-reference.md is left out because it is generated from the commands.

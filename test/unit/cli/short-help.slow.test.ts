@@ -1,12 +1,12 @@
 /** A command with many flags shows only the common flags at first, but still knows all of them. */
 import { devNull } from 'node:os';
 import { type Command, CommanderError } from 'commander';
-import { COMMANDS } from '../../../src/cli/commands.js';
-import { complete } from '../../../src/cli/complete.js';
-import { listSettings } from '../../../src/cli/lib/config/configuration.js';
-import { program } from '../../../src/cli/program.js';
-import { MAIN_FLAGS } from '../../../src/cli/short-help.js';
-import t from '../../support/exact-tap.js';
+import { COMMANDS } from '../../../src/cli/commands.ts';
+import { complete } from '../../../src/cli/complete.ts';
+import { listSettings } from '../../../src/cli/lib/config/configuration.ts';
+import { program } from '../../../src/cli/program.ts';
+import { MAIN_FLAGS } from '../../../src/cli/short-help.ts';
+import t from '../../support/exact-tap.ts';
 
 process.env['XDG_CONFIG_HOME'] = devNull;
 

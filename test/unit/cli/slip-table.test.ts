@@ -2,14 +2,14 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { COMMANDS } from '../../../src/cli/commands.js';
-import { getFullName } from '../../../src/cli/lib/flags/unused-flags.js';
-import { program } from '../../../src/cli/program.js';
-import { Client } from '../../../src/client/client.js';
-import { QuorateClient } from '../../../src/client/quorate-client.js';
-import * as table from '../../e2e/cli/slip-table.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { COMMANDS } from '../../../src/cli/commands.ts';
+import { getFullName } from '../../../src/cli/lib/flags/unused-flags.ts';
+import { program } from '../../../src/cli/program.ts';
+import { Client } from '../../../src/client/client.ts';
+import { QuorateClient } from '../../../src/client/quorate-client.ts';
+import * as table from '../../e2e/cli/slip-table.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 /** The names that need a row, for a comparison with the rows. */
 const omitHarmless = (names: string[], harmless: RegExp[]): string[] =>

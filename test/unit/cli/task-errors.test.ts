@@ -1,12 +1,12 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { STEP_MOVED } from '../../../src/model/services/probation.js';
-import { RESULTS_TOO_LARGE, UNDO_FAILED } from '../../../src/model/steps/undo.js';
-import { RECORD_LOST } from '../../../src/model/task.js';
-import { ENDING_CODES } from '../../../src/model/workflow.js';
-import { CLI_CODES } from '../../../src/terminal/exit.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { STEP_MOVED } from '../../../src/model/services/probation.ts';
+import { RESULTS_TOO_LARGE, UNDO_FAILED } from '../../../src/model/steps/undo.ts';
+import { RECORD_LOST } from '../../../src/model/task.ts';
+import { ENDING_CODES } from '../../../src/model/workflow.ts';
+import { CLI_CODES } from '../../../src/terminal/exit.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 

@@ -2,10 +2,10 @@
 import { spawn } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { getAgentFolder, writeAccess } from '../../../src/agent/files.js';
-import { withClient } from '../../../src/cli/lib/command.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { getAgentFolder, writeAccess } from '../../../src/agent/files.ts';
+import { withClient } from '../../../src/cli/lib/command.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.test('a command that finds no leader says so while it retries', async (t) => {
   const main = join(packageRoot(), 'dist/bin/quorate.js');

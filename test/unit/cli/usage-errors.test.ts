@@ -1,8 +1,8 @@
 /** Usage errors that are detected before any request is sent to a cluster. */
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { program } from '../../../src/cli/program.js';
-import t from '../../support/exact-tap.js';
+import { program } from '../../../src/cli/program.ts';
+import t from '../../support/exact-tap.ts';
 
 const call = async (...argv: string[]): Promise<void> => {
   await (await program(argv)).parseAsync(argv, { from: 'user' });

@@ -8,16 +8,16 @@
  * that it asks for.
  */
 
-import { createHttpTransport, QuorateClient } from '../../../src/client/index.js';
-import { parseAddresses } from '../../../src/client/managers/check-addresses.js';
-import { Managers } from '../../../src/client/managers/find-leader.js';
-import { problem } from '../../../src/protocol/errors.js';
-import { Worker } from '../../../src/worker/index.js';
-import { FakeCluster, refusal } from '../../support/client/fake-cluster.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock, settle } from '../../support/manual-clock.js';
-import { seededRandom } from '../../support/seeded-random.js';
-import { run, setUp, track } from './helpers.js';
+import { createHttpTransport, QuorateClient } from '../../../src/client/index.ts';
+import { parseAddresses } from '../../../src/client/managers/check-addresses.ts';
+import { Managers } from '../../../src/client/managers/find-leader.ts';
+import { problem } from '../../../src/protocol/errors.ts';
+import { Worker } from '../../../src/worker/index.ts';
+import { FakeCluster, refusal } from '../../support/client/fake-cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../support/manual-clock.ts';
+import { seededRandom } from '../../support/seeded-random.ts';
+import { run, setUp, track } from './helpers.ts';
 
 t.test(
   'failover: after the leader is killed, a call is answered within tens of milliseconds of the election',

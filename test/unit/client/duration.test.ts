@@ -1,5 +1,5 @@
-import { QuorateClient } from '../../../src/client/quorate-client.js';
-import t from '../../support/exact-tap.js';
+import { QuorateClient } from '../../../src/client/quorate-client.ts';
+import t from '../../support/exact-tap.ts';
 
 /** Nothing listens on this port. */
 const managers = ['http://127.0.0.1:1'];

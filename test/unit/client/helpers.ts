@@ -1,9 +1,9 @@
 /** A client of a fake cluster, whose clock moves only when the test moves it. */
 
-import { QuorateClient } from '../../../src/client/index.js';
-import { FakeCluster } from '../../support/client/fake-cluster.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { seededRandom } from '../../support/seeded-random.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { FakeCluster } from '../../support/client/fake-cluster.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { seededRandom } from '../../support/seeded-random.ts';
 
 export const run = { type: 'exec' as const, argv: ['true'] };
 

@@ -2,8 +2,8 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
-import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import type { Test } from '../../support/exact-tap.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import type { Test } from '../../support/exact-tap.ts';
 
 /** Only guards against hangs. It is long enough for a slow machine. */
 export const PATIENCE_MS = 90_000;

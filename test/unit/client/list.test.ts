@@ -1,5 +1,5 @@
-import { createList } from '../../../src/client/list.js';
-import t from '../../support/exact-tap.js';
+import { createList } from '../../../src/client/list.ts';
+import t from '../../support/exact-tap.ts';
 
 /** A list of four pages. `seen.requests` counts the pages that have been read. */
 function setUp(options: Parameters<typeof createList<string[], string>>[2] = {}) {

@@ -1,11 +1,11 @@
 /** What a client does if a manager refuses a write because of its term. */
-import { QuorateClient } from '../../../src/client/index.js';
-import { errorToProblem, WrongTermError } from '../../../src/protocol/errors.js';
-import type { Transport } from '../../../src/protocol/transport.js';
-import { FakeCluster, type Interceptor } from '../../support/client/fake-cluster.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { track } from './helpers.js';
+import { QuorateClient } from '../../../src/client/index.ts';
+import { errorToProblem, WrongTermError } from '../../../src/protocol/errors.ts';
+import type { Transport } from '../../../src/protocol/transport.ts';
+import { FakeCluster, type Interceptor } from '../../support/client/fake-cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { track } from './helpers.ts';
 
 type Answer = ReturnType<Interceptor>;
 

@@ -7,9 +7,9 @@
  * `cluster.one(command, code)` applies a command and asserts its outcome.
  */
 
-import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
-import { NODE_SPEC } from '../../../src/model/node.js';
-import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.js';
+import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.ts';
+import { NODE_SPEC } from '../../../src/model/node.ts';
+import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.ts';
 import {
   NEW_ATTEMPT,
   NEW_STATUS,
@@ -22,8 +22,8 @@ import {
   TASK_OPTIONS,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
-} from '../../../src/model/task.js';
-import t from '../../support/exact-tap.js';
+} from '../../../src/model/task.ts';
+import t from '../../support/exact-tap.ts';
 
 for (const table of [
   TASK_OPTIONS,
@@ -50,16 +50,16 @@ Object.assign(REQUEST_ROWS, {
 
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, readInline, register, submit } = await import(
-  '../../support/cluster/replicas.js'
+  '../../support/cluster/replicas.ts'
 );
-const { readTexts } = await import('../../../src/cluster/state/tasks/inputs-on-disk.js');
-const { withOptions } = await import('../../../src/model/tasks/spec.js');
-const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
-const { specFromRequest } = await import('../../../src/cluster/commands/tasks/spec.js');
-const { toClusterTime } = await import('../../../src/model/dates.js');
-const { nodeId, taskId } = await import('../../../src/model/ids.js');
+const { readTexts } = await import('../../../src/cluster/state/tasks/inputs-on-disk.ts');
+const { withOptions } = await import('../../../src/model/tasks/spec.ts');
+const { taskWithDates } = await import('../../../src/cluster/queries/dates.ts');
+const { specFromRequest } = await import('../../../src/cluster/commands/tasks/spec.ts');
+const { toClusterTime } = await import('../../../src/model/dates.ts');
+const { nodeId, taskId } = await import('../../../src/model/ids.ts');
 const { toAssignment, findTask, nodeView, taskView } = await import(
-  '../../../src/cluster/queries/views.js'
+  '../../../src/cluster/queries/views.ts'
 );
 
 /** Untyped, because no options type knows the field. */

@@ -5,10 +5,10 @@
 
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { type Event, isBefore } from '../../../src/model/event.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import { findTask } from '../../../src/cluster/queries/views.ts';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import { type Event, isBefore } from '../../../src/model/event.ts';
 import {
   epoch,
   type NodeId,
@@ -16,9 +16,9 @@ import {
   session,
   type TaskId,
   taskId,
-} from '../../../src/model/ids.js';
-import { FINISHED, type Task } from '../../../src/model/task.js';
-import { fromTemplate } from '../../../src/model/workflow.js';
+} from '../../../src/model/ids.ts';
+import { FINISHED, type Task } from '../../../src/model/task.ts';
+import { fromTemplate } from '../../../src/model/workflow.ts';
 import {
   changesIn,
   handler,
@@ -26,9 +26,9 @@ import {
   Replica,
   register,
   submit,
-} from '../../support/cluster/replicas.js';
-import t from '../../support/exact-tap.js';
-import { plan } from '../../support/scheduler/plan.js';
+} from '../../support/cluster/replicas.ts';
+import t from '../../support/exact-tap.ts';
+import { plan } from '../../support/scheduler/plan.ts';
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];

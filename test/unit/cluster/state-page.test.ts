@@ -1,16 +1,16 @@
 /** docs/internals/state.md shows a task exactly as it is stored in the log and in the state. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.js';
-import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { createState } from '../../../src/cluster/state/state.js';
-import type { Command } from '../../../src/model/command.js';
-import { revision, taskId } from '../../../src/model/ids.js';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.ts';
+import { encodeBatch } from '../../../src/cluster/commands/command-batch.ts';
+import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
+import { takeChanges } from '../../../src/cluster/state/dirty-set.ts';
+import { createState } from '../../../src/cluster/state/state.ts';
+import type { Command } from '../../../src/model/command.ts';
+import { revision, taskId } from '../../../src/model/ids.ts';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.test(
   'the log entry and the records in docs/internals/state.md match what is written',

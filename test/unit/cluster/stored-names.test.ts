@@ -3,16 +3,16 @@
  * before its cluster version has taken effect, the previous release will fail after a rollback. These
  * tests fail when a name is added, to remind you that the name needs a gate.
  */
-import { ROLES } from '../../../src/model/access/credentials.js';
-import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.js';
-import { CHANNEL_FORMATS } from '../../../src/model/channel.js';
-import { RUN_OUTCOMES } from '../../../src/model/schedule.js';
-import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.js';
-import { APPENDED_KINDS } from '../../../src/model/steps/history.js';
-import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/task.js';
-import { TASK_KINDS } from '../../../src/model/tasks/kind.js';
-import type { Rule } from '../../../src/model/versions.js';
-import t from '../../support/exact-tap.js';
+import { ROLES } from '../../../src/model/access/credentials.ts';
+import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.ts';
+import { CHANNEL_FORMATS } from '../../../src/model/channel.ts';
+import { RUN_OUTCOMES } from '../../../src/model/schedule.ts';
+import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.ts';
+import { APPENDED_KINDS } from '../../../src/model/steps/history.ts';
+import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/task.ts';
+import { TASK_KINDS } from '../../../src/model/tasks/kind.ts';
+import type { Rule } from '../../../src/model/versions.ts';
+import t from '../../support/exact-tap.ts';
 
 interface StoredNames {
   readonly list: readonly string[];

@@ -4,11 +4,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseAllDocuments } from 'yaml';
-import { parseManagerOptions } from '../../../src/manager/options.js';
-import { computeHeapCapacity } from '../../../src/manager/shared/heap-capacity.js';
-import { resolveEnv } from '../../e2e/deploy/pod-env.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { parseManagerOptions } from '../../../src/manager/options.ts';
+import { computeHeapCapacity } from '../../../src/manager/shared/heap-capacity.ts';
+import { resolveEnv } from '../../e2e/deploy/pod-env.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 const readManifest = () =>

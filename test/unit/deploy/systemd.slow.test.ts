@@ -7,12 +7,12 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { serviceManager } from '../../../src/cli/lib/processes/sd-notify.js';
-import { startCli } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { packageRoot } from '../../support/package-root.js';
-import { waitUntil } from '../../support/wait.js';
+import { serviceManager } from '../../../src/cli/lib/processes/sd-notify.ts';
+import { startCli } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 const UNITS = join(packageRoot(), 'deploy/systemd');
 

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
+import t from '../../support/exact-tap.ts';
 
 t.test('examples/counter: it runs, and its servers agree', (t) => {
   const output = execFileSync(

@@ -1,11 +1,11 @@
 /** `quorate cluster apply` asks a real leader, under virtual time, before it restarts a manager. */
-import { makePlan } from '../../../src/installer/plan/make-plan.js';
-import { EMPTY_PLAN } from '../../../src/installer/plan/plan.js';
-import { type RunContext, StepRunner } from '../../../src/installer/steps.js';
-import t from '../../support/exact-tap.js';
-import { NEW, toSituation } from '../../support/installer/cluster-story.js';
-import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.js';
-import { containing } from '../../support/pattern.js';
+import { makePlan } from '../../../src/installer/plan/make-plan.ts';
+import { EMPTY_PLAN } from '../../../src/installer/plan/plan.ts';
+import { type RunContext, StepRunner } from '../../../src/installer/steps.ts';
+import t from '../../support/exact-tap.ts';
+import { NEW, toSituation } from '../../support/installer/cluster-story.ts';
+import { VirtualCluster, type VirtualManager } from '../../support/manager/virtual-cluster.ts';
+import { containing } from '../../support/pattern.ts';
 
 const BEGUN = 'the restart has begun';
 

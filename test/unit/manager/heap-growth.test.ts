@@ -5,8 +5,8 @@
  * `semi` is a semi-space of the young generation, `live` the live old objects, and `limit` the
  * maximum of the old generation.
  */
-import { createFlagChooser, NEWEST_RELEASE } from '../../../src/manager/heap-growth.js';
-import t from '../../support/exact-tap.js';
+import { createFlagChooser, NEWEST_RELEASE } from '../../../src/manager/heap-growth.ts';
+import t from '../../support/exact-tap.ts';
 
 const MEBI = 1 << 20;
 const NODE_RELEASE = 26;

@@ -1,7 +1,7 @@
 /** When a manager collects garbage by itself, and gives memory back to the system. */
-import { ownHeap, trimHeap } from '../../../src/manager/heap-trim.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { ownHeap, trimHeap } from '../../../src/manager/heap-trim.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 const MIB = 1 << 20;
 

@@ -2,11 +2,11 @@
 import dns from 'node:dns/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import { hostname } from 'node:os';
-import { widenListenAddresses } from '../../../src/manager/listen-addresses.js';
-import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.js';
-import { listenError } from '../../../src/manager/shared/listen-error.js';
-import t from '../../support/exact-tap.js';
-import { memoryLogger } from '../../support/manager/process-helpers.js';
+import { widenListenAddresses } from '../../../src/manager/listen-addresses.ts';
+import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.ts';
+import { listenError } from '../../../src/manager/shared/listen-error.ts';
+import t from '../../support/exact-tap.ts';
+import { memoryLogger } from '../../support/manager/process-helpers.ts';
 
 const WILDCARD = /^(::|0\.0\.0\.0)$/;
 

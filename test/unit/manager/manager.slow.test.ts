@@ -7,23 +7,23 @@
 import { mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import { openManager } from '../../../src/manager/open.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { WorkerKeys } from '../../../src/worker/connection/keys.js';
-import { createDialer } from '../../../src/worker/connection/websocket.js';
-import { StorageError } from '../../../storage/storage.js';
-import t from '../../support/exact-tap.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import type { RunningManager } from '../../../src/manager/manager.ts';
+import { openManager } from '../../../src/manager/open.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { WorkerKeys } from '../../../src/worker/connection/keys.ts';
+import { createDialer } from '../../../src/worker/connection/websocket.ts';
+import { StorageError } from '../../../storage/storage.ts';
+import t from '../../support/exact-tap.ts';
 import {
   CALL_MS,
   EMPTY_INPUT,
   InProcessCluster,
   tasks,
-} from '../../support/manager/in-process-cluster.js';
-import { freePort, memoryLogger } from '../../support/manager/process-helpers.js';
-import { waitUntil } from '../../support/wait.js';
+} from '../../support/manager/in-process-cluster.ts';
+import { freePort, memoryLogger } from '../../support/manager/process-helpers.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

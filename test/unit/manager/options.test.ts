@@ -6,17 +6,17 @@
  */
 
 import { resolve } from 'node:path';
-import { command } from '../../../src/cli/commands/manager.js';
-import { findFoundingProblem } from '../../../src/manager/bootstrap/decide.js';
-import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.js';
+import { command } from '../../../src/cli/commands/manager.ts';
+import { findFoundingProblem } from '../../../src/manager/bootstrap/decide.ts';
+import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.ts';
 import {
   ConfigError,
   DEFAULT_LIMITS,
   DEFAULT_TASK_RETENTION_MS,
   DEFAULT_TIMING,
   toFlag,
-} from '../../../src/manager/shared/config.js';
-import t from '../../support/exact-tap.js';
+} from '../../../src/manager/shared/config.ts';
+import t from '../../support/exact-tap.ts';
 
 const THREE = ['m1=127.0.0.1:7101', 'm2=127.0.0.1:7102', 'm3=localhost:7103'];
 const GOOD: ManagerOptions = { name: 'm1', dataDir: './data', initialCluster: THREE };

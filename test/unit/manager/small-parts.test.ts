@@ -7,26 +7,26 @@
  * `await tick()` lets promises settle.
  */
 
-import { logIndex, term } from '../../../raft/ids.js';
-import { createState } from '../../../src/cluster/state/state.js';
-import { Watches } from '../../../src/manager/leadership/assignments/watches.js';
-import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.js';
-import { AttemptTimeouts } from '../../../src/manager/leadership/controllers/timeouts.js';
-import { LogCompaction } from '../../../src/manager/replica/log-compaction.js';
+import { logIndex, term } from '../../../raft/ids.ts';
+import { createState } from '../../../src/cluster/state/state.ts';
+import { Watches } from '../../../src/manager/leadership/assignments/watches.ts';
+import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.ts';
+import { AttemptTimeouts } from '../../../src/manager/leadership/controllers/timeouts.ts';
+import { LogCompaction } from '../../../src/manager/replica/log-compaction.ts';
 import {
   largerThan,
   measureJson,
   NOT_A_NUMBER,
   TOO_DEEP,
-} from '../../../src/manager/shared/json-size.js';
-import { TaskIds } from '../../../src/manager/tasks/ids.js';
-import { NEW_STATUS } from '../../../src/model/task.js';
-import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
-import { BLANK_SPEC, readHeld, readInline } from '../../support/cluster/replicas.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { tick, track } from '../../support/promises.js';
-import { SimRandom } from '../../support/simulated/random.js';
+} from '../../../src/manager/shared/json-size.ts';
+import { TaskIds } from '../../../src/manager/tasks/ids.ts';
+import { NEW_STATUS } from '../../../src/model/task.ts';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.ts';
+import { BLANK_SPEC, readHeld, readInline } from '../../support/cluster/replicas.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { tick, track } from '../../support/promises.ts';
+import { SimRandom } from '../../support/simulated/random.ts';
 
 const NODE = 'n' as never;
 const SESSION = 1 as never;

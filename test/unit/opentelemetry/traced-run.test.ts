@@ -9,11 +9,11 @@ import {
   type SpanOptions,
   trace,
 } from '@opentelemetry/api';
-import { type Middleware, withMiddleware } from '../../../src/index.js';
-import { traceAttempts } from '../../../src/opentelemetry/index.js';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import t from '../../support/exact-tap.js';
-import { fill, TaskDriver } from '../../support/worker/kept-runs.js';
+import { type Middleware, withMiddleware } from '../../../src/index.ts';
+import { traceAttempts } from '../../../src/opentelemetry/index.ts';
+import type { HandlerContext } from '../../../src/protocol/handlers.ts';
+import t from '../../support/exact-tap.ts';
+import { fill, TaskDriver } from '../../support/worker/kept-runs.ts';
 
 /** The spans that have ended, each as its path and its notes. */
 const ended: string[] = [];

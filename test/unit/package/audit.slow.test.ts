@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { gunzipSync } from 'node:zlib';
-import { readComponents } from '../../../src/build/packages.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { readComponents } from '../../../src/build/packages.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.test(
   'npm asks about exactly the packages of the SBOM, and an advisory fails the audit',

@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { build } from 'esbuild';
-import { THREAD_CHUNKS_FILE } from '../../../src/agent/preload-bundle.js';
-import * as compiled from '../../../src/index.js';
-import { packageVersion } from '../../../src/shared/package.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { THREAD_CHUNKS_FILE } from '../../../src/agent/preload-bundle.ts';
+import * as compiled from '../../../src/index.ts';
+import { packageVersion } from '../../../src/shared/package.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 t.test(
   'each exported error class recognizes its errors from another copy of the package',

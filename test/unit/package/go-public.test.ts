@@ -2,12 +2,12 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageVersion } from '../../../src/shared/package.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { usePackedFile } from '../../support/own-package.js';
-import { packageRoot } from '../../support/package-root.js';
-import { containing } from '../../support/pattern.js';
+import { packageVersion } from '../../../src/shared/package.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { usePackedFile } from '../../support/own-package.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
 
 const { isPublished } = JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8'));
 const skip = isPublished && 'the package has been published';

@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { readComponents } from '../../../src/build/packages.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { readComponents } from '../../../src/build/packages.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const { intersects } = createRequire(import.meta.url)('semver') as {
   intersects(a: string, b: string): boolean;

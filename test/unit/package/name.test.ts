@@ -2,11 +2,11 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createWheel, readPythonProject } from '../../../src/build/wheel.js';
-import { formatOwnCommand } from '../../../src/cli/lib/processes/lifetime.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { createWheel, readPythonProject } from '../../../src/build/wheel.ts';
+import { formatOwnCommand } from '../../../src/cli/lib/processes/lifetime.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 const MANIFEST = JSON.parse(read('package.json'));

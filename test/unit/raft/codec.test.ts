@@ -12,9 +12,9 @@ import {
   encodeEntry,
   encodeMessage,
   type Message,
-} from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
-import { entry, ix, sid, tm } from '../../support/raft/network.js';
+} from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
+import { entry, ix, sid, tm } from '../../support/raft/network.ts';
 
 // Generators of random values. Numbers are small, large, or at the edges of 32 and 53 bits.
 const number = fc.oneof(

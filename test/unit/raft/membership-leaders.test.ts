@@ -14,8 +14,8 @@
  * leader of 1, 2 and 3 whose committed entry 2 has added the learner 4.
  */
 
-import { isVoter, UNKNOWN_CLUSTER } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
+import { isVoter, UNKNOWN_CLUSTER } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
 import {
   appendEntries,
   change,
@@ -25,9 +25,9 @@ import {
   ids,
   joint,
   withLearner,
-} from '../../support/raft/membership-helpers.js';
-import { ix, Network, sid, tm, voters } from '../../support/raft/network.js';
-import { initOf, Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/membership-helpers.ts';
+import { ix, Network, sid, tm, voters } from '../../support/raft/network.ts';
+import { initOf, Solo } from '../../support/raft/solo.ts';
 
 t.test("A34 at most one of two leaders' competing changes is committed", (t) => {
   // The first leader is cut off, and appends a change. The second leader knows nothing of that

@@ -21,8 +21,8 @@ import {
   InvariantError,
   Raft,
   UNKNOWN_CLUSTER,
-} from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
+} from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
 import {
   appendEntries,
   change,
@@ -32,9 +32,9 @@ import {
   ids,
   joint,
   withLearner,
-} from '../../support/raft/membership-helpers.js';
-import { entry, ix, Network, OPTIONS, text, tm, voters } from '../../support/raft/network.js';
-import { initOf, Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/membership-helpers.ts';
+import { entry, ix, Network, OPTIONS, text, tm, voters } from '../../support/raft/network.ts';
+import { initOf, Solo } from '../../support/raft/solo.ts';
 
 t.test(
   '6 truncating the log restores the previous configuration, on a former leader and on a follower (R6)',

@@ -15,8 +15,8 @@
  * leader of 1, 2 and 3 whose committed entry 2 has added the learner 4.
  */
 
-import { isVoter } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
+import { isVoter } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
 import {
   appendEntries,
   change,
@@ -26,9 +26,9 @@ import {
   ids,
   joint,
   withLearner,
-} from '../../support/raft/membership-helpers.js';
-import { Network, OPTIONS, sid, text, voters } from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/membership-helpers.ts';
+import { Network, OPTIONS, sid, text, voters } from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 t.test(
   '6 a configuration is in effect as soon as it is appended, on the leader and on a follower (A35)',

@@ -11,10 +11,10 @@
  * has the messages in transit, and a server's `machine` has the applied entries.
  */
 
-import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
-import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from '../../support/raft/network.js';
-import { initOf, Solo } from '../../support/raft/solo.js';
+import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
+import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from '../../support/raft/network.ts';
+import { initOf, Solo } from '../../support/raft/solo.ts';
 
 t.test(
   '6 (end) a vote request is ignored within the minimum election timeout of hearing from a leader',

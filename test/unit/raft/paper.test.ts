@@ -11,10 +11,10 @@
  * messages in transit, and a server's `machine` has the applied entries.
  */
 
-import { getNumbers } from '../../simulation/model-check/core.js';
-import t from '../../support/exact-tap.js';
-import { getText, Network, OPTIONS, sid, text } from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+import { getNumbers } from '../../simulation/model-check/core.ts';
+import t from '../../support/exact-tap.ts';
+import { getText, Network, OPTIONS, sid, text } from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 t.test('5.1 servers start as followers, and stay followers while they hear from a leader', (t) => {
   const solo = new Solo();

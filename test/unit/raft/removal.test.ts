@@ -8,8 +8,8 @@
  * messages in transit, and a server's `machine` has the applied entries.
  */
 
-import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
+import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
 import {
   appendEntries,
   configurationEntry,
@@ -17,9 +17,9 @@ import {
   ELECTION_TICKS,
   ids,
   joint,
-} from '../../support/raft/membership-helpers.js';
-import { Network, Prng, sid, voters } from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/membership-helpers.ts';
+import { Network, Prng, sid, voters } from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 type Membership = readonly [voters: readonly number[], learners: readonly number[]];
 

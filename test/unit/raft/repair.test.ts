@@ -11,11 +11,11 @@
  * the applied entries.
  */
 
-import { Raft, type RaftOptions } from '../../../raft/index.js';
-import { CONTEXT_SPACING } from '../../../raft/state.js';
-import t from '../../support/exact-tap.js';
-import { ix, Network, OPTIONS, Prng, tm } from '../../support/raft/network.js';
-import { initOf, Solo, type SoloStart } from '../../support/raft/solo.js';
+import { Raft, type RaftOptions } from '../../../raft/index.ts';
+import { CONTEXT_SPACING } from '../../../raft/state.ts';
+import t from '../../support/exact-tap.ts';
+import { ix, Network, OPTIONS, Prng, tm } from '../../support/raft/network.ts';
+import { initOf, Solo, type SoloStart } from '../../support/raft/solo.ts';
 
 /** A server under repair, which may have acknowledged entries up to `index` and `term`. */
 function damagedSolo(start: SoloStart, { index, term }: { index: number; term: number }): Solo {

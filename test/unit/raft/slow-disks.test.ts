@@ -5,9 +5,9 @@
  * A `Network` is a cluster of Raft cores, and a `Solo` is one core whose peers the test plays. In a
  * `Solo`, and with `lazyDisk`, a write stays pending until `persist`.
  */
-import t from '../../support/exact-tap.js';
-import { Network, OPTIONS, sid, text } from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+import t from '../../support/exact-tap.ts';
+import { Network, OPTIONS, sid, text } from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 /** Returns a function that ticks. Each disk writes one batch at a time, in `syncTicks`. */
 function withSlowDisks(network: Network, syncTicks: readonly number[]): () => void {

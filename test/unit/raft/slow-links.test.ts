@@ -1,6 +1,6 @@
 /** An append that takes many election timeouts to arrive (docs/decisions/cluster.md#failover). */
-import t from '../../support/exact-tap.js';
-import { Network, OPTIONS, sid } from '../../support/raft/network.js';
+import t from '../../support/exact-tap.ts';
+import { Network, OPTIONS, sid } from '../../support/raft/network.ts';
 
 const TRANSIT_TICKS = 5 * OPTIONS.electionTicks;
 

@@ -1,7 +1,7 @@
 /** The tail is the newest part of the log, which a server keeps in memory. */
 
-import t from '../../support/exact-tap.js';
-import { Network, voters } from '../../support/raft/network.js';
+import t from '../../support/exact-tap.ts';
+import { Network, voters } from '../../support/raft/network.ts';
 
 // A server keeps `spareTailBytes` in any case, and up to `maxTailBytes` for a peer that lags.
 const options = { spareTailBytes: 300, maxTailBytes: 3000 };

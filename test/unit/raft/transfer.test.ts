@@ -11,10 +11,10 @@
  * the applied entries.
  */
 
-import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
-import { Network, OPTIONS, sid, text } from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
+import { Network, OPTIONS, sid, text } from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 const { electionTicks } = OPTIONS;
 /** Without `to`, the leader chooses its successor. */

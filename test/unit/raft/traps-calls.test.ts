@@ -19,10 +19,10 @@ import {
   encodeConfiguration,
   MESSAGE_TYPES,
   Raft,
-} from '../../../raft/index.js';
-import { cloneRaft } from '../../simulation/model-check/clone.js';
-import { getNumbers } from '../../simulation/model-check/core.js';
-import t from '../../support/exact-tap.js';
+} from '../../../raft/index.ts';
+import { cloneRaft } from '../../simulation/model-check/clone.ts';
+import { getNumbers } from '../../simulation/model-check/core.ts';
+import t from '../../support/exact-tap.ts';
 import {
   entry,
   getText,
@@ -33,8 +33,8 @@ import {
   sid,
   text,
   tm,
-} from '../../support/raft/network.js';
-import { initOf, Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/network.ts';
+import { initOf, Solo } from '../../support/raft/solo.ts';
 
 t.test('A44 no read is granted before the first commit of the term', (t) => {
   const solo = Solo.leading({ instantDisk: true }, { noopAcknowledged: false });

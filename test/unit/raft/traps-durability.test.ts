@@ -11,8 +11,8 @@
  * applied entries. With `lazyDisk`, its writes also wait for `persist`.
  */
 
-import { Raft } from '../../../raft/index.js';
-import t from '../../support/exact-tap.js';
+import { Raft } from '../../../raft/index.ts';
+import t from '../../support/exact-tap.ts';
 import {
   entry,
   getText,
@@ -23,8 +23,8 @@ import {
   text,
   tm,
   voters,
-} from '../../support/raft/network.js';
-import { initOf, Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/network.ts';
+import { initOf, Solo } from '../../support/raft/solo.ts';
 
 t.test('A0 a candidate counts votes only once its own term and vote are durable', (t) => {
   const solo = new Solo();

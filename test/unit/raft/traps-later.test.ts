@@ -7,15 +7,15 @@
  * `wire` has the messages in transit, and a server's `machine` has the applied entries.
  */
 
-import t from '../../support/exact-tap.js';
+import t from '../../support/exact-tap.ts';
 import {
   appendEntries,
   configurationEntry,
   configurationOf,
   ELECTION_TICKS,
-} from '../../support/raft/membership-helpers.js';
-import { entry, ix, Network, tm } from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/membership-helpers.ts';
+import { entry, ix, Network, tm } from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 /** Receives a snapshot from server 1, whose configuration has the voters 1, 2 and 3. */
 const install = (

@@ -11,18 +11,18 @@
  * `next` is the next entry to send, and the *window* holds the appends in flight.
  */
 
-import type { Entry } from '../../../raft/index.js';
-import { entryCost, RaftLog } from '../../../raft/log.js';
+import type { Entry } from '../../../raft/index.ts';
+import { entryCost, RaftLog } from '../../../raft/log.ts';
 import {
   addToWindow,
   advanceMatch,
   becomeProbe,
   becomeReplicate,
   createProgress,
-} from '../../../raft/progress.js';
-import { reachedByMajority } from '../../../raft/quorum.js';
-import { getIdentity } from '../../simulation/model-check/identity.js';
-import t from '../../support/exact-tap.js';
+} from '../../../raft/progress.ts';
+import { reachedByMajority } from '../../../raft/quorum.ts';
+import { getIdentity } from '../../simulation/model-check/identity.ts';
+import t from '../../support/exact-tap.ts';
 import {
   entry,
   ix,
@@ -33,8 +33,8 @@ import {
   text,
   tm,
   voters,
-} from '../../support/raft/network.js';
-import { Solo } from '../../support/raft/solo.js';
+} from '../../support/raft/network.ts';
+import { Solo } from '../../support/raft/solo.ts';
 
 t.test(
   'A24 figure 8: an entry of an older term on a majority is not committed, and may be overwritten',

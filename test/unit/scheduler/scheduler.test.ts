@@ -9,32 +9,32 @@ import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import type { Requirements } from '../../../src/cluster/state/entries.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.ts';
+import type { Requirements } from '../../../src/cluster/state/entries.ts';
 import {
   addUsage,
   canPlace,
   satisfies,
   satisfiesAll,
-} from '../../../src/cluster/state/nodes/placement.js';
-import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
-import type { AssignedPair, Command } from '../../../src/model/command.js';
-import type { NodeId } from '../../../src/model/ids.js';
-import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
+} from '../../../src/cluster/state/nodes/placement.ts';
+import { type ClusterState, createState } from '../../../src/cluster/state/state.ts';
+import type { AssignedPair, Command } from '../../../src/model/command.ts';
+import type { NodeId } from '../../../src/model/ids.ts';
+import { nodeId, revision, session, taskId } from '../../../src/model/ids.ts';
 import {
   type Constraint,
   type DeviceCounts,
   NO_DEVICES,
   NO_SECRETS,
   type Resources,
-} from '../../../src/model/task.js';
-import { findObstacles } from '../../../src/scheduler/explain/filters.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { bare, Cluster, Replica, register, submit } from '../../support/cluster/replicas.js';
-import t from '../../support/exact-tap.js';
-import { hasPlaceable, plan } from '../../support/scheduler/plan.js';
-import { slow } from '../../support/slow.js';
+} from '../../../src/model/task.ts';
+import { findObstacles } from '../../../src/scheduler/explain/filters.ts';
+import { Scheduler } from '../../../src/scheduler/scheduler.ts';
+import { nextDueMs } from '../../../src/scheduler/timers.ts';
+import { bare, Cluster, Replica, register, submit } from '../../support/cluster/replicas.ts';
+import t from '../../support/exact-tap.ts';
+import { hasPlaceable, plan } from '../../support/scheduler/plan.ts';
+import { slow } from '../../support/slow.ts';
 
 /** Plans without applying the plan, and returns the pairs as "task:node". */
 const planPairs = (cluster: Cluster, maxPairs = 1000) =>

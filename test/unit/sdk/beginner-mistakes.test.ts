@@ -1,9 +1,9 @@
 /** Small mistakes and questions of a new user. */
 
-import { formatTaskDetail } from '../../../src/cli/lib/text/describe.js';
-import type { WallTime } from '../../../src/model/time.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../support/exact-tap.js';
+import { formatTaskDetail } from '../../../src/cli/lib/text/describe.ts';
+import type { WallTime } from '../../../src/model/time.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
 
 const NOW = Date.parse('2027-01-04T00:00:00Z');
 

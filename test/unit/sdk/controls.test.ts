@@ -1,10 +1,10 @@
 /** What an application controls at run time: its worker, delays, groups, debounces and cancels. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Handlers, PostponeError, RetryAfterError } from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { type Handlers, PostponeError, RetryAfterError } from '../../../src/index.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const START = Date.parse('2030-01-01T00:00:00Z');
 

@@ -1,8 +1,8 @@
 /** Plays the surprises of which the guides warn, together with the way out that each guide names. */
-import { type Handlers, NonRetryableError } from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { START } from '../../support/sdk/step-cluster.js';
+import { type Handlers, NonRetryableError } from '../../../src/index.ts';
+import { createTestCluster } from '../../../src/testing/index.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { START } from '../../support/sdk/step-cluster.ts';
 
 async function start(t: Test, handlers: Handlers) {
   const cluster = await createTestCluster({ now: START, handlerWait: '1m' });

@@ -5,8 +5,8 @@
 import { spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 /**
  * A line that ends with a compiler error code must have that error. No other line may have an

@@ -1,5 +1,5 @@
-import { systemClock } from '../../../src/shared/clock.js';
-import t from '../../support/exact-tap.js';
+import { systemClock } from '../../../src/shared/clock.ts';
+import t from '../../support/exact-tap.ts';
 
 /** Replaces the real timers and records their delays. The test fires them. */
 function fakeTimers(t: { teardown(undo: () => void): void }) {

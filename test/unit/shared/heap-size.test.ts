@@ -1,7 +1,7 @@
 /** How large a state fits a heap, measured in child processes with different flags for V8. */
 import { execFileSync } from 'node:child_process';
-import { adviseHeap, computeHeapCapacity } from '../../../src/manager/shared/heap-capacity.js';
-import t from '../../support/exact-tap.js';
+import { adviseHeap, computeHeapCapacity } from '../../../src/manager/shared/heap-capacity.ts';
+import t from '../../support/exact-tap.ts';
 
 const MEBI = 1 << 20;
 

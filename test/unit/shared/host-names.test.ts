@@ -1,10 +1,10 @@
 /** The lookups of host names, with a name server that answers when the test tells it to. */
 import dns, { type LookupAddress } from 'node:dns';
-import { createHttpTransport } from '../../../src/client/transport/http-call.js';
-import { HostNames } from '../../../src/shared/host-names.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock, settle } from '../../support/manual-clock.js';
-import { listen, openTransport, PATIENCE_MS, sendJson } from '../client/http-helpers.js';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import { HostNames } from '../../../src/shared/host-names.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../support/manual-clock.ts';
+import { listen, openTransport, PATIENCE_MS, sendJson } from '../client/http-helpers.ts';
 
 function createWorld() {
   const clock = new ManualClock();

@@ -1,6 +1,6 @@
-import { parseDocument } from '../../../src/model/util/json-numbers.js';
-import { keepInputTexts } from '../../../src/shared/input-texts.js';
-import t from '../../support/exact-tap.js';
+import { parseDocument } from '../../../src/model/util/json-numbers.ts';
+import { keepInputTexts } from '../../../src/shared/input-texts.ts';
+import t from '../../support/exact-tap.ts';
 
 function keep(text: string): unknown {
   const request = parseDocument(text);

@@ -4,8 +4,8 @@ import {
   type Logger,
   stderrLogger,
   toLogger,
-} from '../../../src/shared/logger.js';
-import t from '../../support/exact-tap.js';
+} from '../../../src/shared/logger.ts';
+import t from '../../support/exact-tap.ts';
 
 /** A stream that fails while `state.full` is set. */
 function createStream() {

@@ -1,6 +1,6 @@
-import { createDuplicateCheck } from '../../../src/shared/repeated-signals.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { createDuplicateCheck } from '../../../src/shared/repeated-signals.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 t.test('a signal is a duplicate only within a second of the first signal', async (t) => {
   const clock = new ManualClock();

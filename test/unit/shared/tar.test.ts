@@ -3,8 +3,8 @@ import { randomBytes } from 'node:crypto';
 import { addAbortSignal, PassThrough, Readable } from 'node:stream';
 import { buffer, text } from 'node:stream/consumers';
 import { setImmediate } from 'node:timers/promises';
-import { createArchive, type NewEntry, packArchive, readEntries } from '../../../src/shared/tar.js';
-import t from '../../support/exact-tap.js';
+import { createArchive, type NewEntry, packArchive, readEntries } from '../../../src/shared/tar.ts';
+import t from '../../support/exact-tap.ts';
 
 const CHUNK = randomBytes(64 * 1024);
 const LARGE = Buffer.concat(Array.from({ length: 20 }, () => CHUNK));

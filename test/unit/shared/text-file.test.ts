@@ -2,16 +2,16 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
-import { readRecoveryKey } from '../../../src/cli/lib/access/recovery-key.js';
-import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { readSettings } from '../../../src/cli/lib/config/file.js';
-import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { decodeTextStream, NotTextError, readTextFile } from '../../../src/shared/text-file.js';
-import { readCredentials } from '../../../src/terminal/token-file.js';
-import { Secrets } from '../../../src/worker/resources/secrets.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { readRecoveryKey } from '../../../src/cli/lib/access/recovery-key.ts';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.ts';
+import { readSettings } from '../../../src/cli/lib/config/file.ts';
+import { ManifestSchema } from '../../../src/protocol/schemas/services.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { decodeTextStream, NotTextError, readTextFile } from '../../../src/shared/text-file.ts';
+import { readCredentials } from '../../../src/terminal/token-file.ts';
+import { Secrets } from '../../../src/worker/resources/secrets.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 const folder = t.testdir();
 const path = join(folder, 'saved');

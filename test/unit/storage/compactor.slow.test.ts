@@ -7,10 +7,10 @@ import { randomBytes } from 'node:crypto';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { describeKey, END_KEY } from '../../../storage/keys.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { batch, entry, hard, meta, OPTIONS } from '../../support/storage/builders.js';
+import { describeKey, END_KEY } from '../../../storage/keys.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { batch, entry, hard, meta, OPTIONS } from '../../support/storage/builders.ts';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

@@ -5,8 +5,8 @@
  * entries, and `meta(index, term)` for a position in the log.
  */
 
-import { serverId } from '../../../raft/ids.js';
-import type { Storage } from '../../../storage/storage.js';
+import { serverId } from '../../../raft/ids.ts';
+import type { Storage } from '../../../storage/storage.ts';
 import {
   batch,
   chunksOf,
@@ -19,8 +19,8 @@ import {
   state,
   text,
   writeRequest,
-} from '../../support/storage/builders.js';
-import type { Check, Home } from './contract-types.js';
+} from '../../support/storage/builders.ts';
+import type { Check, Home } from './contract-types.ts';
 
 export function snapshots(check: Check): void {
   /** Writes 50 entries of term 4, and a state at index 40 with `recordCount` + 2 records. */

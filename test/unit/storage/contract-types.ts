@@ -1,8 +1,8 @@
 /** What the parts of the storage contract have in common. */
 
-import type { EngineOptions } from '../../../storage/recover.js';
-import type { Storage } from '../../../storage/storage.js';
-import type { Test } from '../../support/exact-tap.js';
+import type { EngineOptions } from '../../../storage/recover.ts';
+import type { Storage } from '../../../storage/storage.ts';
+import type { Test } from '../../support/exact-tap.ts';
 
 /** One data directory: opened, closed and opened again within a test. */
 export interface Home {

@@ -8,13 +8,13 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock } from '../../../src/shared/clock.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { SimDisk } from '../../support/simulated/disk.js';
-import { OPTIONS, seeded } from '../../support/storage/builders.js';
-import { storageContract } from './contract.js';
-import type { Home } from './contract-types.js';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { SimDisk } from '../../support/simulated/disk.ts';
+import { OPTIONS, seeded } from '../../support/storage/builders.ts';
+import { storageContract } from './contract.ts';
+import type { Home } from './contract-types.ts';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

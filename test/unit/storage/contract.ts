@@ -5,9 +5,9 @@
  * entries, and `meta(index, term)` for a position in the log.
  */
 
-import { encodeConfiguration } from '../../../raft/codec.js';
-import { logIndex, serverId } from '../../../raft/ids.js';
-import type { Test } from '../../support/exact-tap.js';
+import { encodeConfiguration } from '../../../raft/codec.ts';
+import { logIndex, serverId } from '../../../raft/ids.ts';
+import type { Test } from '../../support/exact-tap.ts';
 import {
   batch,
   CONFIGURATION,
@@ -21,9 +21,9 @@ import {
   state,
   text,
   writeRequest,
-} from '../../support/storage/builders.js';
-import { snapshots } from './contract-snapshots.js';
-import type { Check, Home } from './contract-types.js';
+} from '../../support/storage/builders.ts';
+import { snapshots } from './contract-snapshots.ts';
+import type { Check, Home } from './contract-types.ts';
 
 /**
  * Tests the contract of storage/storage.ts on any implementation. `home` creates an empty data

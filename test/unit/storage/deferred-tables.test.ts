@@ -21,23 +21,23 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { serverId } from '../../../raft/ids.js';
-import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
+import { serverId } from '../../../raft/ids.ts';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.ts';
 import {
   DeferredTables,
   MAX_UNVERIFIED_STARTS,
   UNVERIFIED,
-} from '../../../storage/deferred-tables.js';
-import { logKey, stateKey } from '../../../storage/keys.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { parseLinkName } from '../../../storage/leveldb/links.js';
-import type { TableInfo } from '../../../storage/leveldb/log.js';
-import { finish } from '../../../storage/read.js';
-import { encodeRecord } from '../../../storage/record.js';
-import { readRemains } from '../../../storage/salvage.js';
-import { type Storage, StorageError } from '../../../storage/storage.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { FOOTER_BYTES, flip } from '../../support/storage/bit-rot.js';
+} from '../../../storage/deferred-tables.ts';
+import { logKey, stateKey } from '../../../storage/keys.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import { parseLinkName } from '../../../storage/leveldb/links.ts';
+import type { TableInfo } from '../../../storage/leveldb/log.ts';
+import { finish } from '../../../storage/read.ts';
+import { encodeRecord } from '../../../storage/record.ts';
+import { readRemains } from '../../../storage/salvage.ts';
+import { type Storage, StorageError } from '../../../storage/storage.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { FOOTER_BYTES, flip } from '../../support/storage/bit-rot.ts';
 import {
   batch,
   bytes,
@@ -49,8 +49,8 @@ import {
   run,
   seeded,
   text,
-} from '../../support/storage/builders.js';
-import { compact, listPayloadTables, withLevel } from '../../support/storage/payload-tables.js';
+} from '../../support/storage/builders.ts';
+import { compact, listPayloadTables, withLevel } from '../../support/storage/payload-tables.ts';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const flips = Number(process.env['FLIPS'] ?? 15);

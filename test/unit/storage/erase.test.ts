@@ -12,13 +12,13 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.js';
-import { END_KEY, HEAD_KEY, stateKey } from '../../../storage/keys.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { flip } from '../../support/storage/bit-rot.js';
-import { batch, hard, meta, OPTIONS, put, run, text } from '../../support/storage/builders.js';
-import { compact, listPayloadTables, withLevel } from '../../support/storage/payload-tables.js';
+import { PAYLOAD_RANGE } from '../../../src/cluster/codec/records.ts';
+import { END_KEY, HEAD_KEY, stateKey } from '../../../storage/keys.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { flip } from '../../support/storage/bit-rot.ts';
+import { batch, hard, meta, OPTIONS, put, run, text } from '../../support/storage/builders.ts';
+import { compact, listPayloadTables, withLevel } from '../../support/storage/payload-tables.ts';
 
 const ERASURE = { revision: 7, at: 1000 };
 const randomText = (): string => randomBytes(1500).toString('base64');

@@ -5,10 +5,10 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { packageRoot } from '../../../src/shared/package.js';
-import { getNextPath, replaceFile, replaceFileSync } from '../../../storage/files.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
+import { packageRoot } from '../../../src/shared/package.ts';
+import { getNextPath, replaceFile, replaceFileSync } from '../../../storage/files.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
 
 const root = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'quorate-files-')));
 t.teardown(() => fs.rmSync(root, { recursive: true }));

@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import { createBatches } from '../../../storage/level-batch.js';
-import t from '../../support/exact-tap.js';
+import { createBatches } from '../../../storage/level-batch.ts';
+import t from '../../support/exact-tap.ts';
 
 t.test(
   'a batch copies its keys and values, even beside another batch or beyond its reused memory',

@@ -28,9 +28,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { Level } from 'level';
-import { serverId } from '../../../raft/ids.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import t, { type Test } from '../../support/exact-tap.js';
+import { serverId } from '../../../raft/ids.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
 import {
   FOOTER_BYTES,
   flip,
@@ -39,7 +39,7 @@ import {
   makeSpecimen,
   readEverything,
   SPECIMEN_BASE,
-} from '../../support/storage/bit-rot.js';
+} from '../../support/storage/bit-rot.ts';
 import {
   batch,
   chunksOf,
@@ -53,7 +53,7 @@ import {
   seeded,
   show,
   writeRequest,
-} from '../../support/storage/builders.js';
+} from '../../support/storage/builders.ts';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const flips = Number(process.env['FLIPS'] ?? 60);

@@ -17,10 +17,10 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import { crc32c } from '../../../storage/leveldb/bytes.js';
-import { inspectFiles } from '../../../storage/leveldb-files.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { FOOTER_BYTES, flip, footerMeaning, makeSpecimen } from '../../support/storage/bit-rot.js';
+import { crc32c } from '../../../storage/leveldb/bytes.ts';
+import { inspectFiles } from '../../../storage/leveldb-files.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { FOOTER_BYTES, flip, footerMeaning, makeSpecimen } from '../../support/storage/bit-rot.ts';
 
 t.setTimeout(120_000);
 

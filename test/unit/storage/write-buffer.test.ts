@@ -3,11 +3,11 @@
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { serverId } from '../../../raft/ids.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { writeBufferBytes } from '../../../storage/write-buffer.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { batch, entry, OPTIONS } from '../../support/storage/builders.js';
+import { serverId } from '../../../raft/ids.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import { writeBufferBytes } from '../../../storage/write-buffer.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { batch, entry, OPTIONS } from '../../support/storage/builders.ts';
 
 t.setTimeout(120_000);
 

@@ -7,20 +7,20 @@
  * position in the log.
  */
 
-import type { HardState } from '../../../raft/entry.js';
-import { logIndex, term } from '../../../raft/ids.js';
-import { decodeHead, encodeHead, type Head, serializeHead } from '../../../storage/head.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { planWrite } from '../../../storage/plan-write.js';
-import { PositionFile } from '../../../storage/position-file.js';
+import type { HardState } from '../../../raft/entry.ts';
+import { logIndex, term } from '../../../raft/ids.ts';
+import { decodeHead, encodeHead, type Head, serializeHead } from '../../../storage/head.ts';
+import { openLevelStorage } from '../../../storage/level-storage.ts';
+import { planWrite } from '../../../storage/plan-write.ts';
+import { PositionFile } from '../../../storage/position-file.ts';
 import {
   decodeLogRecord,
   decodeRecord,
   encodeRecord,
   RecordEncoder,
-} from '../../../storage/record.js';
-import t from '../../support/exact-tap.js';
-import { batch, entry, hard, meta, OPTIONS, run } from '../../support/storage/builders.js';
+} from '../../../storage/record.ts';
+import t from '../../support/exact-tap.ts';
+import { batch, entry, hard, meta, OPTIONS, run } from '../../support/storage/builders.ts';
 
 const noRecord = (): never => {
   throw new Error('no old record is needed');

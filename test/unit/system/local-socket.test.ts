@@ -13,9 +13,9 @@ import {
 } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { lockFolder } from '../../../system/folder-lock.js';
-import { listenOnSocket } from '../../../system/local-socket.js';
-import t from '../../support/exact-tap.js';
+import { lockFolder } from '../../../system/folder-lock.ts';
+import { listenOnSocket } from '../../../system/local-socket.ts';
+import t from '../../support/exact-tap.ts';
 
 const skip = process.platform !== 'linux' && 'needs Linux, for a hard link to a socket';
 

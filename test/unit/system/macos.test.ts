@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import t from '../../support/exact-tap.js';
+import t from '../../support/exact-tap.ts';
 
 const locate = (path: string) => JSON.stringify(import.meta.resolve(`../../../src/${path}.js`));
 

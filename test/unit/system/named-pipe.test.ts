@@ -8,8 +8,8 @@ import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { connectToPipe, listenOnPipe } from '../../../system/named-pipe.js';
-import t, { type Test } from '../../support/exact-tap.js';
+import { connectToPipe, listenOnPipe } from '../../../system/named-pipe.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
 
 async function listen(t: Test) {
   // The temporary directory of macOS is too long for the path of a socket.

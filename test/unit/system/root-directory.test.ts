@@ -2,10 +2,10 @@
 
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { checkOwner } from '../../../src/worker/executors/volume-access.js';
-import { lockFolder } from '../../../system/folder-lock.js';
-import t from '../../support/exact-tap.js';
-import { folder } from '../../support/worker/programs.js';
+import { checkOwner } from '../../../src/worker/executors/volume-access.ts';
+import { lockFolder } from '../../../system/folder-lock.ts';
+import t from '../../support/exact-tap.ts';
+import { folder } from '../../support/worker/programs.ts';
 
 const OTHER_UID = 4711;
 const REFUSED = { code: 'invalidConfig' };

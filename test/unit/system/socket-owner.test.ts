@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
-import { SocketOwners } from '../../../system/socket-owner.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
+import { SocketOwners } from '../../../system/socket-owner.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
 
 const CONNECTION = {
   localAddress: '127.0.0.1',

@@ -2,13 +2,13 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { getUnreachableHint } from '../../../src/cli/lib/command.js';
+import { getUnreachableHint } from '../../../src/cli/lib/command.ts';
 import {
   currentContext,
   updateContextManagers,
   writeContexts,
-} from '../../../src/terminal/contexts.js';
-import t from '../../support/exact-tap.js';
+} from '../../../src/terminal/contexts.ts';
+import t from '../../support/exact-tap.ts';
 
 const token = `quorate_read_00000000_aaaaaaaa_${'a'.repeat(40)}_${'0'.repeat(32)}`;
 

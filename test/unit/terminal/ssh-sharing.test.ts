@@ -1,8 +1,8 @@
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, statSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { findPrivateFolder } from '../../../src/terminal/ssh-sharing.js';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
+import { findPrivateFolder } from '../../../src/terminal/ssh-sharing.ts';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
 
 t.test('SSH sockets are kept only where no other user can reach them', NEEDS_LINUX, async (t) => {
   // The path must be short enough for a socket, whatever TMPDIR is.

@@ -2,13 +2,13 @@
 import { writeFileSync } from 'node:fs';
 import { Session } from 'node:inspector/promises';
 import { join } from 'node:path';
-import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { readSettings } from '../../../src/cli/lib/config/file.js';
-import type { TaskFlags } from '../../../src/cli/lib/tasks/flags.js';
-import { readWorkflowFile } from '../../../src/cli/lib/workflows/file.js';
-import { UsageError } from '../../../src/terminal/exit.js';
-import { YamlFile } from '../../../src/terminal/yaml.js';
-import t from '../../support/exact-tap.js';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.ts';
+import { readSettings } from '../../../src/cli/lib/config/file.ts';
+import type { TaskFlags } from '../../../src/cli/lib/tasks/flags.ts';
+import { readWorkflowFile } from '../../../src/cli/lib/workflows/file.ts';
+import { UsageError } from '../../../src/terminal/exit.ts';
+import { YamlFile } from '../../../src/terminal/yaml.ts';
+import t from '../../support/exact-tap.ts';
 
 t.test('faulty YAML is a usage error', async (t) => {
   const path = join(t.testdir(), 'f.yaml');

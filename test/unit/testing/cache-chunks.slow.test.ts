@@ -3,9 +3,9 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, readdirSync, symlinkSync } from 'node:fs';
 import Module from 'node:module';
 import { join } from 'node:path';
-import { cacheChunksOf } from '../../../src/testing/cache-chunks.js';
-import t from '../../support/exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
+import { cacheChunksOf } from '../../../src/testing/cache-chunks.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const ONE_TEST = `
   import Module from 'node:module';

@@ -1,10 +1,10 @@
 /** The test cluster of `quorate-cluster/testing`: its virtual clock, and the faults that it can inject. */
 import { readFile } from 'node:fs/promises';
-import { type Handlers, QuorateError, WaitTimeoutError } from '../../../src/index.js';
-import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
-import { VirtualClock } from '../../../src/testing/virtual-clock.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { sdkContract } from '../../support/sdk/contract.js';
+import { type Handlers, QuorateError, WaitTimeoutError } from '../../../src/index.ts';
+import { createTestCluster, type TestCluster } from '../../../src/testing/index.ts';
+import { VirtualClock } from '../../../src/testing/virtual-clock.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { sdkContract } from '../../support/sdk/contract.ts';
 
 const START = Date.parse('2030-01-01T00:00:00Z');
 const DAY_MS = 86_400_000;

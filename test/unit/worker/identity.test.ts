@@ -13,21 +13,21 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { clusterDigest } from '../../../src/client/access/fetch-ca.js';
-import { parseBootId } from '../../../src/model/ids.js';
-import { must } from '../../../src/model/util/invariant.js';
-import { problem } from '../../../src/protocol/errors.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger, toLogger } from '../../../src/shared/logger.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import type { ClusterSearch } from '../../../src/worker/cluster-directory.js';
-import { openIdentity } from '../../../src/worker/identity.js';
-import { KnownManagers } from '../../../src/worker/known-managers.js';
-import { Worker } from '../../../src/worker/worker.js';
-import { lockFolder } from '../../../system/folder-lock.js';
-import t, { type Test } from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { clusterDigest } from '../../../src/client/access/fetch-ca.ts';
+import { parseBootId } from '../../../src/model/ids.ts';
+import { must } from '../../../src/model/util/invariant.ts';
+import { problem } from '../../../src/protocol/errors.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger, toLogger } from '../../../src/shared/logger.ts';
+import { systemRandom } from '../../../src/shared/random.ts';
+import type { ClusterSearch } from '../../../src/worker/cluster-directory.ts';
+import { openIdentity } from '../../../src/worker/identity.ts';
+import { KnownManagers } from '../../../src/worker/known-managers.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import { lockFolder } from '../../../system/folder-lock.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 const MANAGERS = ['http://b:1', 'http://a:1'];
 

@@ -2,14 +2,14 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { clusterDigest } from '../../../src/client/access/fetch-ca.js';
-import { unreachable } from '../../../src/client/transport/response.js';
-import type { ClusterRef } from '../../../src/protocol/cluster-timeline.js';
-import { formatToken } from '../../../src/protocol/token.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { KnownManagers, type KnownManagersOptions } from '../../../src/worker/known-managers.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
+import { clusterDigest } from '../../../src/client/access/fetch-ca.ts';
+import { unreachable } from '../../../src/client/transport/response.ts';
+import type { ClusterRef } from '../../../src/protocol/cluster-timeline.ts';
+import { formatToken } from '../../../src/protocol/token.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { KnownManagers, type KnownManagersOptions } from '../../../src/worker/known-managers.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
 
 const [A, B, C] = ['http://a:7101', 'http://b:7101', 'http://c:7101'] as const;
 const OURS = { id: 'ours', timeline: '2.b' };

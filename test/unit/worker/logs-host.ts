@@ -1,9 +1,9 @@
 /** Prints the MiB that `TaskLogs` holds after several kinds of attempts. Needs --expose-gc. */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { TaskLogs } from '../../../src/worker/tasks/logs.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { TaskLogs } from '../../../src/worker/tasks/logs.ts';
 
 const context = new AsyncLocalStorage();
 const LINE = Buffer.from('x\n');

@@ -2,14 +2,14 @@
 import { execFileSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { silentLogger as logger } from '../../../src/shared/logger.js';
-import type { DockerClient } from '../../../src/worker/executors/docker/client.js';
-import { PulledImages } from '../../../src/worker/executors/docker/images/cleanup.js';
-import { LogStore } from '../../../src/worker/tasks/log-store.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock } from '../../support/manual-clock.js';
-import { assignment } from '../../support/worker/helpers.js';
-import { folder } from '../../support/worker/programs.js';
+import { silentLogger as logger } from '../../../src/shared/logger.ts';
+import type { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import { PulledImages } from '../../../src/worker/executors/docker/images/cleanup.ts';
+import { LogStore } from '../../../src/worker/tasks/log-store.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { assignment } from '../../support/worker/helpers.ts';
+import { folder } from '../../support/worker/programs.ts';
 
 const DAY_MS = 86_400_000;
 

@@ -1,16 +1,16 @@
 /** The worker's own metrics and health endpoints. */
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { Worker } from '../../../src/worker/worker.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
-import { InProcessCluster } from '../../support/manager/in-process-cluster.js';
-import { freePort } from '../../support/manager/process-helpers.js';
-import { settle } from '../../support/manual-clock.js';
-import { faultsOf, missingIn, promtool } from '../../support/metric-rules.js';
-import { waitUntil } from '../../support/wait.js';
-import { handler, setUp } from '../../support/worker/helpers.js';
+import { silentLogger } from '../../../src/shared/logger.ts';
+import { Worker } from '../../../src/worker/worker.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { freePort } from '../../support/manager/process-helpers.ts';
+import { settle } from '../../support/manual-clock.ts';
+import { faultsOf, missingIn, promtool } from '../../support/metric-rules.ts';
+import { waitUntil } from '../../support/wait.ts';
+import { handler, setUp } from '../../support/worker/helpers.ts';
 
 const listenMetrics = { host: '127.0.0.1', port: 0 };
 

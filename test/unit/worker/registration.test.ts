@@ -7,13 +7,13 @@
  * `cluster.intercept` may replace the response to a call, or returns null to leave the call alone.
  */
 
-import { problem } from '../../../src/protocol/errors.js';
-import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
-import { Worker } from '../../../src/worker/index.js';
-import { refusal } from '../../support/client/fake-cluster.js';
-import t from '../../support/exact-tap.js';
-import { ManualClock, settle } from '../../support/manual-clock.js';
-import { handler, setUp, started } from '../../support/worker/helpers.js';
+import { problem } from '../../../src/protocol/errors.ts';
+import type { HeartbeatConfig } from '../../../src/worker/connection/port.ts';
+import { Worker } from '../../../src/worker/index.ts';
+import { refusal } from '../../support/client/fake-cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../support/manual-clock.ts';
+import { handler, setUp, started } from '../../support/worker/helpers.ts';
 
 t.test('a start that keeps waiting says why, after 5 s and then every 30 s', async (t) => {
   const { clock, cluster, worker, logged } = await setUp(t);

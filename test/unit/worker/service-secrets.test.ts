@@ -2,13 +2,13 @@
 /** A worker inside an instance finds the secrets that its node has given to that instance. */
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { SecretMask } from '../../../src/worker/executors/secret-mask.js';
-import { FILES_VARIABLE, toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
-import { POSITIONS_VARIABLE, resolveRun } from '../../../src/worker/resources/resolve-run.js';
-import { createServiceMask } from '../../../src/worker/service-secrets.js';
-import { temporary } from '../../support/e2e/cluster.js';
-import t from '../../support/exact-tap.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
+import { SecretMask } from '../../../src/worker/executors/secret-mask.ts';
+import { FILES_VARIABLE, toEnvironment } from '../../../src/worker/resources/attempt-resources.ts';
+import { POSITIONS_VARIABLE, resolveRun } from '../../../src/worker/resources/resolve-run.ts';
+import { createServiceMask } from '../../../src/worker/service-secrets.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 
 const secretValues = { 'shop:DB': 'in/the/database/url', 'shop:MAIL': 'in-a-configuration' };
 const secrets = { ...secretValues, API: 'a-whole-variable', KEY: 'a-whole-file-ü' };

@@ -2,8 +2,8 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
-import t from '../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../support/linux.js';
+import t from '../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../support/linux.ts';
 
 const SIGNALS_MODULE = new URL('../../../src/worker/signals.js', import.meta.url);
 

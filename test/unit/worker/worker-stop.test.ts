@@ -11,9 +11,9 @@
  * An attempt that is `released` goes back to its queue.
  */
 
-import t from '../../support/exact-tap.js';
-import { settle } from '../../support/manual-clock.js';
-import { handler, setUp, started } from '../../support/worker/helpers.js';
+import t from '../../support/exact-tap.ts';
+import { settle } from '../../support/manual-clock.ts';
+import { handler, setUp, started } from '../../support/worker/helpers.ts';
 
 t.test(
   'stop: accepts no new tasks, ends running attempts within the grace period, reports them, and closes',

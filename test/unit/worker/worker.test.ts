@@ -13,12 +13,12 @@
  * to a call, or returns null to leave the call alone. The first leader is m1.
  */
 
-import type { ExecutionOutcome, Executor } from '../../../src/worker/executors/executor.js';
-import { failure as failed } from '../../../src/worker/executors/executor.js';
-import { refusal } from '../../support/client/fake-cluster.js';
-import t from '../../support/exact-tap.js';
-import { settle } from '../../support/manual-clock.js';
-import { assignment, handler, started } from '../../support/worker/helpers.js';
+import type { ExecutionOutcome, Executor } from '../../../src/worker/executors/executor.ts';
+import { failure as failed } from '../../../src/worker/executors/executor.ts';
+import { refusal } from '../../support/client/fake-cluster.ts';
+import t from '../../support/exact-tap.ts';
+import { settle } from '../../support/manual-clock.ts';
+import { assignment, handler, started } from '../../support/worker/helpers.ts';
 
 t.test(
   'a worker registers with the leader, runs its assignments, and reports in batches',

@@ -3,46 +3,46 @@
  * key.
  */
 import { Command } from 'commander';
-import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.js';
-import { openBackup, saveBackup } from '../../../manager/backups/file.js';
-import type { BackupHeader } from '../../../manager/backups/header.js';
-import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { shell } from '../../../model/text/shell.js';
-import { nearest } from '../../../protocol/did-you-mean.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import { UsageError } from '../../../terminal/exit.js';
+import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.ts';
+import { openBackup, saveBackup } from '../../../manager/backups/file.ts';
+import type { BackupHeader } from '../../../manager/backups/header.ts';
+import { createRecoveryKey } from '../../../manager/keys/recovery-key.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { nearest } from '../../../protocol/did-you-mean.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import { UsageError } from '../../../terminal/exit.ts';
 import {
   formatBytes,
   formatTime,
   print,
   printResult,
   printStderr,
-} from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
-import { createTokenFile } from '../../../terminal/token-file.js';
+} from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
+import { createTokenFile } from '../../../terminal/token-file.ts';
 import {
   readRecoveryKeys,
   recoveryKeyOption,
   recoveryKeysOption,
-} from '../../lib/access/recovery-key.js';
+} from '../../lib/access/recovery-key.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   jsonOption,
   withClient,
-} from '../../lib/command.js';
-import { rethrowReadError } from '../../lib/file-error.js';
-import { refuseFlags } from '../../lib/flags/unused-flags.js';
-import { downloadBackup, requireNewFile, withProgress } from './files.js';
-import { storeCommand } from './store.js';
+} from '../../lib/command.ts';
+import { rethrowReadError } from '../../lib/file-error.ts';
+import { refuseFlags } from '../../lib/flags/unused-flags.ts';
+import { downloadBackup, requireNewFile, withProgress } from './files.ts';
+import { storeCommand } from './store.ts';
 import {
   deleteCommand,
   downloadCommand,
   listCommand,
   nowCommand,
   verifyCommand,
-} from './stored-backups.js';
+} from './stored-backups.ts';
 
 interface Flags extends ClusterFlags {
   readonly force?: boolean;
@@ -207,7 +207,7 @@ async function backUpDirectory(
   onBytes: (bytes: number) => void,
 ): Promise<number> {
   // This module is slow to load, and only --data-dir needs it.
-  const { backUpStopped } = await import('../../../manager/bootstrap/offline-backup.js');
+  const { backUpStopped } = await import('../../../manager/bootstrap/offline-backup.ts');
   const { bytes, warnings } = await backUpStopped(directory, file, onBytes);
   for (const warning of warnings) printStderr(sanitize(warning));
   return bytes;

@@ -1,19 +1,19 @@
 /* What the commands share that download backups and write them to files. */
 import { existsSync } from 'node:fs';
-import { streamBackup } from '../../../client/transport/http-call.js';
-import { retryThroughProxy } from '../../../client/transport/retry.js';
-import { fromProblem, QuorateError } from '../../../protocol/errors.js';
-import { systemClock } from '../../../shared/clock.js';
-import { systemRandom } from '../../../shared/random.js';
-import { UsageError } from '../../../terminal/exit.js';
+import { streamBackup } from '../../../client/transport/http-call.ts';
+import { retryThroughProxy } from '../../../client/transport/retry.ts';
+import { fromProblem, QuorateError } from '../../../protocol/errors.ts';
+import { systemClock } from '../../../shared/clock.ts';
+import { systemRandom } from '../../../shared/random.ts';
+import { UsageError } from '../../../terminal/exit.ts';
 import {
   type ClusterFlags,
   openTunnel,
   replaceStoppedDefault,
   resolveTarget,
-} from '../../lib/command.js';
-import { parseDurationFlag } from '../../lib/flags/parse.js';
-import { ProgressBar } from '../../lib/text/progress-bar.js';
+} from '../../lib/command.ts';
+import { parseDurationFlag } from '../../lib/flags/parse.ts';
+import { ProgressBar } from '../../lib/text/progress-bar.ts';
 
 const MIB = 1 << 20;
 

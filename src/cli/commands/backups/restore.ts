@@ -10,12 +10,12 @@
  */
 import { hostname } from 'node:os';
 import { Command, Option } from 'commander';
-import { getStartCommand } from '../../../agent/files.js';
-import { findLeftVolumes, findVolumesDir } from '../../../agent/volumes-dir.js';
-import { type Backup, openBackup } from '../../../manager/backups/file.js';
-import type { BackupHeader } from '../../../manager/backups/header.js';
-import { findFileWithOtherKey } from '../../../manager/backups/newer-files.js';
-import type { SecretValues } from '../../../manager/backups/secrets.js';
+import { getStartCommand } from '../../../agent/files.ts';
+import { findLeftVolumes, findVolumesDir } from '../../../agent/volumes-dir.ts';
+import { type Backup, openBackup } from '../../../manager/backups/file.ts';
+import type { BackupHeader } from '../../../manager/backups/header.ts';
+import { findFileWithOtherKey } from '../../../manager/backups/newer-files.ts';
+import type { SecretValues } from '../../../manager/backups/secrets.ts';
 import {
   decryptCas,
   decryptSecrets,
@@ -23,34 +23,34 @@ import {
   type RestoreOptions,
   readStoredCas,
   restore,
-} from '../../../manager/bootstrap/restore.js';
-import { createRecoveryKey, decrypt } from '../../../manager/keys/recovery-key.js';
-import { parseAddressBook } from '../../../manager/membership/address-book.js';
-import type { CertificateAuthority } from '../../../model/access/credentials.js';
-import { describeUnset } from '../../../model/secret.js';
-import { shell } from '../../../model/text/shell.js';
-import { systemClock } from '../../../shared/clock.js';
-import { systemRandom } from '../../../shared/random.js';
-import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
-import { chooseNextKey, type NextKey, nextKeyOption } from '../../../terminal/next-key.js';
-import { print, printResult, printStderr } from '../../../terminal/output.js';
-import { LOST_CHANGES_CHECK, listTaskChecks } from '../../../terminal/restore-checks.js';
-import { withFirstCredentials } from '../../lib/access/first-credentials.js';
-import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.js';
-import { jsonOption } from '../../lib/command.js';
-import { confirm } from '../../lib/confirm.js';
-import { rethrowReadError } from '../../lib/file-error.js';
-import { parseId } from '../../lib/flags/parse.js';
-import { refuseFlags } from '../../lib/flags/unused-flags.js';
-import { formatBackup } from './backup.js';
-import { countBytes, withProgress } from './files.js';
+} from '../../../manager/bootstrap/restore.ts';
+import { createRecoveryKey, decrypt } from '../../../manager/keys/recovery-key.ts';
+import { parseAddressBook } from '../../../manager/membership/address-book.ts';
+import type { CertificateAuthority } from '../../../model/access/credentials.ts';
+import { describeUnset } from '../../../model/secret.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { systemClock } from '../../../shared/clock.ts';
+import { systemRandom } from '../../../shared/random.ts';
+import { EXIT, ExitError, UsageError } from '../../../terminal/exit.ts';
+import { chooseNextKey, type NextKey, nextKeyOption } from '../../../terminal/next-key.ts';
+import { print, printResult, printStderr } from '../../../terminal/output.ts';
+import { LOST_CHANGES_CHECK, listTaskChecks } from '../../../terminal/restore-checks.ts';
+import { withFirstCredentials } from '../../lib/access/first-credentials.ts';
+import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.ts';
+import { jsonOption } from '../../lib/command.ts';
+import { confirm } from '../../lib/confirm.ts';
+import { rethrowReadError } from '../../lib/file-error.ts';
+import { parseId } from '../../lib/flags/parse.ts';
+import { refuseFlags } from '../../lib/flags/unused-flags.ts';
+import { formatBackup } from './backup.ts';
+import { countBytes, withProgress } from './files.ts';
 import {
   addChoiceOptions,
   addStoreOptions,
   type ChoiceFlags,
   type StoreFlags,
   withDownloadedBackup,
-} from './source.js';
+} from './source.ts';
 
 interface Flags extends StoreFlags, ChoiceFlags {
   readonly dataDir: string;

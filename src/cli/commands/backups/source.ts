@@ -15,25 +15,25 @@ import {
   describeLaterBackup,
   listBackups,
   readManifest,
-} from '../../../backups/catalog.js';
-import { readStoreCredentials } from '../../../backups/credentials.js';
-import { readBackup, readEncrypted } from '../../../backups/download.js';
-import { findKey, toPublicKey, toRecipient } from '../../../backups/keys.js';
-import type { ObjectStore } from '../../../backups/object-store.js';
-import { findBackupWithOtherKey } from '../../../backups/replaced-key.js';
-import { openStore } from '../../../backups/store.js';
-import type { Client } from '../../../client/client.js';
-import { saveBackup } from '../../../manager/backups/file.js';
+} from '../../../backups/catalog.ts';
+import { readStoreCredentials } from '../../../backups/credentials.ts';
+import { readBackup, readEncrypted } from '../../../backups/download.ts';
+import { findKey, toPublicKey, toRecipient } from '../../../backups/keys.ts';
+import type { ObjectStore } from '../../../backups/object-store.ts';
+import { findBackupWithOtherKey } from '../../../backups/replaced-key.ts';
+import { openStore } from '../../../backups/store.ts';
+import type { Client } from '../../../client/client.ts';
+import { saveBackup } from '../../../manager/backups/file.ts';
 import {
   type BackupRef,
   DEFAULT_REGION,
   type StoreAddress,
   type StoredBackup,
-} from '../../../model/backups/store.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { formatTime, printStderr } from '../../../terminal/output.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { downloadBackup, withProgress } from './files.js';
+} from '../../../model/backups/store.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { formatTime, printStderr } from '../../../terminal/output.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.ts';
+import { downloadBackup, withProgress } from './files.ts';
 
 export interface StoreFlags {
   readonly endpoint?: string;

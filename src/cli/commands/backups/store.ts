@@ -1,31 +1,31 @@
 /* `quorate backup store`, which shows, sets and removes the cluster's store for backups. */
 import { existsSync } from 'node:fs';
 import type { Command } from 'commander';
-import { readStoreCredentials } from '../../../backups/credentials.js';
-import { toPublicKey, toRecipient } from '../../../backups/keys.js';
-import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
-import { MAX_KEPT } from '../../../model/backups/store.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { formatExactDuration } from '../../../model/text/durations.js';
+import { readStoreCredentials } from '../../../backups/credentials.ts';
+import { toPublicKey, toRecipient } from '../../../backups/keys.ts';
+import { createRecoveryKey } from '../../../manager/keys/recovery-key.ts';
+import { MAX_KEPT } from '../../../model/backups/store.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { formatExactDuration } from '../../../model/text/durations.ts';
 import type {
   BackupStoreResponse,
   BackupStoreView,
-} from '../../../protocol/backups/store-schemas.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { printResult, printStderr } from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
-import { createTokenFile } from '../../../terminal/token-file.js';
-import { readRecoveryKeys, recoveryKeyOption } from '../../lib/access/recovery-key.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+} from '../../../protocol/backups/store-schemas.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { printResult, printStderr } from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
+import { createTokenFile } from '../../../terminal/token-file.ts';
+import { readRecoveryKeys, recoveryKeyOption } from '../../lib/access/recovery-key.ts';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.ts';
 import {
   omitUndefined,
   parseDurationFlag,
   parseInteger,
   parseOptional,
-} from '../../lib/flags/parse.js';
-import { formatFields } from '../../lib/text/table.js';
-import { addStoreOptions, resolveAddress, type StoreFlags } from './source.js';
-import { formatLastBackup } from './text.js';
+} from '../../lib/flags/parse.ts';
+import { formatFields } from '../../lib/text/table.ts';
+import { addStoreOptions, resolveAddress, type StoreFlags } from './source.ts';
+import { formatLastBackup } from './text.ts';
 
 interface SetFlags extends ClusterFlags, StoreFlags {
   readonly every?: string;

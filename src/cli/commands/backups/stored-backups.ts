@@ -3,35 +3,35 @@
  * delete.
  */
 import type { Command } from 'commander';
-import { replaceFile } from '../../../../storage/files.js';
-import { chooseBackup } from '../../../backups/catalog.js';
-import { checkDigest, decryptBackup } from '../../../backups/download.js';
-import { backupDamaged } from '../../../backups/errors.js';
-import { ChecksumVerifier } from '../../../manager/backups/checksum.js';
-import { PART_SUFFIX } from '../../../manager/backups/file.js';
-import type { BackupRef, StoredBackup } from '../../../model/backups/store.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { formatAge } from '../../../protocol/text/volumes.js';
-import { EXIT, ExitError } from '../../../terminal/exit.js';
+import { replaceFile } from '../../../../storage/files.ts';
+import { chooseBackup } from '../../../backups/catalog.ts';
+import { checkDigest, decryptBackup } from '../../../backups/download.ts';
+import { backupDamaged } from '../../../backups/errors.ts';
+import { ChecksumVerifier } from '../../../manager/backups/checksum.ts';
+import { PART_SUFFIX } from '../../../manager/backups/file.ts';
+import type { BackupRef, StoredBackup } from '../../../model/backups/store.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { formatAge } from '../../../protocol/text/volumes.ts';
+import { EXIT, ExitError } from '../../../terminal/exit.ts';
 import {
   failWith,
   formatBytes,
   formatTime,
   printList,
   printResult,
-} from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
-import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.js';
-import { clusterNowMs } from '../../lib/cluster-clock.js';
+} from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
+import { readRecoveryKeys, recoveryKeysOption } from '../../lib/access/recovery-key.ts';
+import { clusterNowMs } from '../../lib/cluster-clock.ts';
 import {
   type ClusterFlags,
   createClusterCommand,
   forEachId,
   withClient,
-} from '../../lib/command.js';
-import { confirm } from '../../lib/confirm.js';
-import { column, formatItems, numberColumn } from '../../lib/text/table.js';
-import { countBytes, requireNewFile, withProgress } from './files.js';
+} from '../../lib/command.ts';
+import { confirm } from '../../lib/confirm.ts';
+import { column, formatItems, numberColumn } from '../../lib/text/table.ts';
+import { countBytes, requireNewFile, withProgress } from './files.ts';
 import {
   addChoiceOptions,
   type Catalog,
@@ -40,7 +40,7 @@ import {
   createSourceCommand,
   type SourceFlags,
   withCatalog,
-} from './source.js';
+} from './source.ts';
 
 interface ReadFlags extends SourceFlags, ChoiceFlags {
   readonly recoveryKeyFile?: readonly string[];

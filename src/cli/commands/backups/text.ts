@@ -1,7 +1,7 @@
-import { formatStore } from '../../../model/backups/store.js';
-import type { BackupStoreView } from '../../../protocol/backups/store-schemas.js';
-import { formatAge } from '../../../protocol/text/volumes.js';
-import { clusterNowMs } from '../../lib/cluster-clock.js';
+import { formatStore } from '../../../model/backups/store.ts';
+import type { BackupStoreView } from '../../../protocol/backups/store-schemas.ts';
+import { formatAge } from '../../../protocol/text/volumes.ts';
+import { clusterNowMs } from '../../lib/cluster-clock.ts';
 
 /** The age and the place of the last backup, in one line. */
 export function formatLastBackup(store: BackupStoreView): string {

@@ -1,22 +1,22 @@
 /* `quorate volumes backup`, `quorate volumes backups` and `quorate volumes restore`. */
 import type { Command } from 'commander';
-import { findKey } from '../../../backups/keys.js';
-import type { Client } from '../../../client/client.js';
-import { readGivenOrSavedKeys } from '../../../installer/recovery-keys.js';
-import { shell } from '../../../model/text/shell.js';
-import type { RestorePlan } from '../../../protocol/backups/volume-schemas.js';
-import { describeRestorePlan } from '../../../protocol/text/volumes.js';
-import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
-import { formatBytes, printList, printResult, printStderr } from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
-import { recoveryKeysOption } from '../../lib/access/recovery-key.js';
-import { resolveId } from '../../lib/application-names.js';
-import { clusterNowMs } from '../../lib/cluster-clock.js';
-import { type ClusterFlags, collect, createClusterCommand, withClient } from '../../lib/command.js';
-import { confirm } from '../../lib/confirm.js';
-import { omitUndefined } from '../../lib/flags/parse.js';
-import { printLog } from '../logs.js';
-import { formatBackups } from './stored-backups.js';
+import { findKey } from '../../../backups/keys.ts';
+import type { Client } from '../../../client/client.ts';
+import { readGivenOrSavedKeys } from '../../../installer/recovery-keys.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { RestorePlan } from '../../../protocol/backups/volume-schemas.ts';
+import { describeRestorePlan } from '../../../protocol/text/volumes.ts';
+import { EXIT, ExitError, UsageError } from '../../../terminal/exit.ts';
+import { formatBytes, printList, printResult, printStderr } from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
+import { recoveryKeysOption } from '../../lib/access/recovery-key.ts';
+import { resolveId } from '../../lib/application-names.ts';
+import { clusterNowMs } from '../../lib/cluster-clock.ts';
+import { type ClusterFlags, collect, createClusterCommand, withClient } from '../../lib/command.ts';
+import { confirm } from '../../lib/confirm.ts';
+import { omitUndefined } from '../../lib/flags/parse.ts';
+import { printLog } from '../logs.ts';
+import { formatBackups } from './stored-backups.ts';
 
 interface RestoreFlags extends ClusterFlags {
   readonly node?: string;

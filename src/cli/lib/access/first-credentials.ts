@@ -1,13 +1,13 @@
-import { computeFingerprint } from '../../../client/access/fetch-ca.js';
+import { computeFingerprint } from '../../../client/access/fetch-ca.ts';
 import {
   createInitialToken,
   saveInitialRecoveryKey,
-} from '../../../manager/bootstrap/initial-access.js';
-import { readKeyring } from '../../../manager/keys/keyring.js';
-import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
-import { systemClock } from '../../../shared/clock.js';
-import { systemRandom } from '../../../shared/random.js';
-import { createTokenFile } from '../../../terminal/token-file.js';
+} from '../../../manager/bootstrap/initial-access.ts';
+import { readKeyring } from '../../../manager/keys/keyring.ts';
+import { createRecoveryKey } from '../../../manager/keys/recovery-key.ts';
+import { systemClock } from '../../../shared/clock.ts';
+import { systemRandom } from '../../../shared/random.ts';
+import { createTokenFile } from '../../../terminal/token-file.ts';
 
 /**
  * Gives a new cluster its first admin token and its recovery key. `create` prepares the data

@@ -1,9 +1,9 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { SECRET_LENGTH } from '../../../protocol/token.js';
-import { randomString, systemRandom } from '../../../shared/random.js';
-import { findUserDirectory } from '../../../shared/user-directories.js';
-import { toErrorCode } from '../../../terminal/exit.js';
+import { SECRET_LENGTH } from '../../../protocol/token.ts';
+import { randomString, systemRandom } from '../../../shared/random.ts';
+import { findUserDirectory } from '../../../shared/user-directories.ts';
+import { toErrorCode } from '../../../terminal/exit.ts';
 
 /**
  * Calls `create` with the secret for a new token. The secret stays on disk while the outcome is

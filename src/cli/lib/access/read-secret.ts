@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
-import { MAX_SECRET_BYTES } from '../../../model/secret.js';
-import { decodeTextStream, NotTextError } from '../../../shared/text-file.js';
-import { UsageError } from '../../../terminal/exit.js';
+import { MAX_SECRET_BYTES } from '../../../model/secret.ts';
+import { decodeTextStream, NotTextError } from '../../../shared/text-file.ts';
+import { UsageError } from '../../../terminal/exit.ts';
 
 /** Reads a value from stdin or, on a terminal, from a prompt without echo. Throws UsageError. */
 export async function readSecret(name: string): Promise<string> {

@@ -1,9 +1,9 @@
 /** The flag --recovery-key-file. The recovery key of a cluster is needed to restore its backups. */
 import { Option } from 'commander';
-import { parseRecoveryKeys } from '../../../backups/keys.js';
-import { readTextFile } from '../../../shared/text-file.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { collect } from '../command.js';
+import { parseRecoveryKeys } from '../../../backups/keys.ts';
+import { readTextFile } from '../../../shared/text-file.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { collect } from '../command.ts';
 
 /** The key comes from a file, because other users can see the arguments of a process. */
 export const recoveryKeyOption = (description: string): Option =>

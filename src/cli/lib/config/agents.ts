@@ -9,7 +9,7 @@ import { once } from 'node:events';
 import { existsSync, lstatSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join, resolve } from 'node:path';
-import { readLinkText, writeLinkText } from '../../../../system/entries.js';
+import { readLinkText, writeLinkText } from '../../../../system/entries.ts';
 import {
   type AgentAccess,
   getAgentFolder,
@@ -18,14 +18,14 @@ import {
   isServing,
   readAccess,
   toRealPath,
-} from '../../../agent/files.js';
-import { shell } from '../../../model/text/shell.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import { parseToken } from '../../../protocol/token.js';
-import { sleep, systemClock } from '../../../shared/clock.js';
-import { requireUserDirectory } from '../../../shared/user-directories.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { printStderr } from '../../../terminal/output.js';
+} from '../../../agent/files.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import { parseToken } from '../../../protocol/token.ts';
+import { sleep, systemClock } from '../../../shared/clock.ts';
+import { requireUserDirectory } from '../../../shared/user-directories.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { printStderr } from '../../../terminal/output.ts';
 
 /** How long a new process of `quorate agent` may take to register itself. */
 const REGISTRATION_MS = 1000;

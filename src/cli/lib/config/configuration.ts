@@ -1,12 +1,12 @@
 /** The settings of managers and workers. Their variables and file keys derive from the flags. */
 import { devNull } from 'node:os';
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import type { NamedFlags } from '../../../protocol/flag-names.js';
-import type { LogLevel } from '../../../shared/logger.js';
-import { invalidConfig } from '../../../terminal/exit.js';
-import { collect } from '../command.js';
-import { runService, type ShutdownReason } from '../processes/lifetime.js';
-import { type FileSetting, readSettings } from './file.js';
+import type { NamedFlags } from '../../../protocol/flag-names.ts';
+import type { LogLevel } from '../../../shared/logger.ts';
+import { invalidConfig } from '../../../terminal/exit.ts';
+import { collect } from '../command.ts';
+import { runService, type ShutdownReason } from '../processes/lifetime.ts';
+import { type FileSetting, readSettings } from './file.ts';
 
 export interface Setting {
   readonly option: Option;

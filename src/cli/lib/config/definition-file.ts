@@ -14,14 +14,14 @@
  * that path into a line of the file.
  */
 
-import type { Fields } from '../../../client/short-forms.js';
-import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
-import { shell } from '../../../model/text/shell.js';
-import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
-import { DefinitionSource } from './definition-source.js';
-import { keepWrittenInputs } from './exact-inputs.js';
-import { type ManifestContext, ManifestFiller } from './manifest-interpolation.js';
-import { ShortForms } from './short-forms.js';
+import type { Fields } from '../../../client/short-forms.ts';
+import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { type FieldPath, QuorateError } from '../../../protocol/errors.ts';
+import { DefinitionSource } from './definition-source.ts';
+import { keepWrittenInputs } from './exact-inputs.ts';
+import { type ManifestContext, ManifestFiller } from './manifest-interpolation.ts';
+import { ShortForms } from './short-forms.ts';
 
 export class DefinitionFile {
   /** The content as the API takes it. */

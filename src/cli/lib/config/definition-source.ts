@@ -5,12 +5,12 @@
  * may have written a short form instead, such as `services.web.run` (short-forms.ts). This file
  * leads from the first path to the second, so that an error shows the user's own names and lines.
  */
-import { type Fields, isFields } from '../../../client/short-forms.js';
-import { MAX_WORKFLOW_BYTES } from '../../../model/workflow.js';
-import { type FieldPath, formatFieldProblem } from '../../../protocol/errors.js';
-import { readTextFile, STDIN } from '../../../shared/text-file.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
+import { type Fields, isFields } from '../../../client/short-forms.ts';
+import { MAX_WORKFLOW_BYTES } from '../../../model/workflow.ts';
+import { type FieldPath, formatFieldProblem } from '../../../protocol/errors.ts';
+import { readTextFile, STDIN } from '../../../shared/text-file.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.ts';
 
 interface Location {
   /** The YAML node, or undefined if the file does not have the field. */

@@ -2,7 +2,7 @@
  * Reads `.env` and `envFile` with the syntax of Compose. The parser of Node.js would cut a password
  * at a `#`, and skip a line that it does not understand.
  */
-import { fillVariables, findVariable, type Scope } from './variables.js';
+import { fillVariables, findVariable, type Scope } from './variables.ts';
 
 type Values = Record<string, string>;
 

@@ -3,12 +3,12 @@
  * `{"7": 0.5, "42": 1}`, so a Python handler would get an integer, and the keys in another order.
  * Such an input is therefore written as JSON again, with the spelling and the order of the file.
  */
-import { type Fields, isFields } from '../../../client/short-forms.js';
-import { stringifyJson } from '../../../model/util/json-numbers.js';
-import type { FieldPath } from '../../../protocol/errors.js';
-import { keepElementTexts, keepInputText } from '../../../shared/input-texts.js';
-import { isScalar, type YamlFile } from '../../../terminal/yaml.js';
-import type { DefinitionSource } from './definition-source.js';
+import { type Fields, isFields } from '../../../client/short-forms.ts';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
+import type { FieldPath } from '../../../protocol/errors.ts';
+import { keepElementTexts, keepInputText } from '../../../shared/input-texts.ts';
+import { isScalar, type YamlFile } from '../../../terminal/yaml.ts';
+import type { DefinitionSource } from './definition-source.ts';
 
 /** Changes `content`, which has the form of the API, but has not been validated yet. */
 export function keepWrittenInputs(content: Fields, source: DefinitionSource): void {

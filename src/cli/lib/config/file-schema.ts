@@ -1,6 +1,6 @@
 /** The JSON Schema that `quorate apply --schema` prints, with which editors can check a file. */
-import { type Fields, mapFields } from '../../../client/short-forms.js';
-import { COMMAND_FIELDS, SECTIONS } from './fields.js';
+import { type Fields, mapFields } from '../../../client/short-forms.ts';
+import { COMMAND_FIELDS, SECTIONS } from './fields.ts';
 
 const COMMAND_SCHEMA = { type: ['array', 'string'], description: 'The program and its arguments' };
 const HANDLER_FIELDS = {

@@ -1,8 +1,8 @@
 import { devNull } from 'node:os';
-import { didYouMean } from '../../../protocol/did-you-mean.js';
-import { readTextFile } from '../../../shared/text-file.js';
-import { invalidConfig } from '../../../terminal/exit.js';
-import type { Node } from '../../../terminal/yaml.js';
+import { didYouMean } from '../../../protocol/did-you-mean.ts';
+import { readTextFile } from '../../../shared/text-file.ts';
+import { invalidConfig } from '../../../terminal/exit.ts';
+import type { Node } from '../../../terminal/yaml.ts';
 
 /** The value of a setting in a file. */
 export interface FileSetting {
@@ -25,7 +25,7 @@ export async function readSettings(
   if (text.trim() === '') return new Map();
 
   // The parser is loaded only if there is a file.
-  const { isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.js');
+  const { isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.ts');
   const file = new YamlFile(text, (line, reason) => invalidConfig(`${path}:${line}: ${reason}`));
   const { document } = file;
   const fail = (offset: number | undefined, reason: string): never => {

@@ -1,4 +1,4 @@
-import { createHttpTransport } from '../../../client/transport/http-call.js';
+import { createHttpTransport } from '../../../client/transport/http-call.ts';
 
 const TIMEOUT_MS = 2000;
 

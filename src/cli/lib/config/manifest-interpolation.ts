@@ -10,18 +10,18 @@
  */
 import { statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
-import { type Fields, isFields, mapFields } from '../../../client/short-forms.js';
+import { type Fields, isFields, mapFields } from '../../../client/short-forms.ts';
 import {
   formatManagers,
   MANAGERS_VARIABLE,
   mapAllTexts,
-} from '../../../model/services/managers-variable.js';
-import type { FieldPath } from '../../../protocol/errors.js';
-import { NotTextError, readTextFile } from '../../../shared/text-file.js';
-import { UsageError } from '../../../terminal/exit.js';
-import type { DefinitionSource } from './definition-source.js';
-import { parseDotEnv, parseEnvFile } from './env-file.js';
-import { TEXT_MAPS } from './fields.js';
+} from '../../../model/services/managers-variable.ts';
+import type { FieldPath } from '../../../protocol/errors.ts';
+import { NotTextError, readTextFile } from '../../../shared/text-file.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import type { DefinitionSource } from './definition-source.ts';
+import { parseDotEnv, parseEnvFile } from './env-file.ts';
+import { TEXT_MAPS } from './fields.ts';
 import {
   escapeDeferred,
   fillVariables,
@@ -29,7 +29,7 @@ import {
   findVariable,
   takesManagersLater,
   toFieldType,
-} from './variables.js';
+} from './variables.ts';
 
 /** The manager has a lower limit. This one keeps a wrong path from filling the memory. */
 const MAX_SOURCE_BYTES = 1 << 20;

@@ -2,10 +2,10 @@
  * Up to 0.13.0, the key `0700` in a file made the schedule `700`. Applying that file today would add
  * `0700` beside `700`, and both would run.
  */
-import type { Client } from '../../../client/client.js';
-import { toLocalName } from '../../../model/application.js';
-import { shell } from '../../../model/text/shell.js';
-import type { DefinitionFile } from './definition-file.js';
+import type { Client } from '../../../client/client.ts';
+import { toLocalName } from '../../../model/application.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { DefinitionFile } from './definition-file.ts';
 
 const NOUNS = { schedules: 'schedule', services: 'service' } as const;
 

@@ -14,12 +14,12 @@ import {
   type Fields,
   isFields,
   mapFields,
-} from '../../../client/short-forms.js';
-import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
-import { isScalar } from '../../../terminal/yaml.js';
-import type { DefinitionSource } from './definition-source.js';
-import { COMMAND_FIELDS, SECTIONS, TEXT_MAPS } from './fields.js';
-import { findDeferred } from './variables.js';
+} from '../../../client/short-forms.ts';
+import { type FieldPath, QuorateError } from '../../../protocol/errors.ts';
+import { isScalar } from '../../../terminal/yaml.ts';
+import type { DefinitionSource } from './definition-source.ts';
+import { COMMAND_FIELDS, SECTIONS, TEXT_MAPS } from './fields.ts';
+import { findDeferred } from './variables.ts';
 
 /** The commands of a volume's backup, which are lists of words. */
 const BACKUP_COMMANDS = ['dump', 'restore', 'ready'];

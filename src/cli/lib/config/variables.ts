@@ -12,10 +12,10 @@
  * Some names, such as `${secrets.KEY}` or the parameters of a workflow, are deferred. They stay in
  * the text, because the cluster will fill them in later.
  */
-import type { JsonSchema } from '../../../manager/api/http/validate.js';
-import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.js';
-import { SERVICE_REFERENCE } from '../../../model/workflow-parameters.js';
-import type { FieldPath } from '../../../protocol/errors.js';
+import type { JsonSchema } from '../../../manager/api/http/validate.ts';
+import { MANAGERS_VARIABLE } from '../../../model/services/managers-variable.ts';
+import { SERVICE_REFERENCE } from '../../../model/workflow-parameters.ts';
+import type { FieldPath } from '../../../protocol/errors.ts';
 
 type Variables = { readonly [name: string]: string | undefined };
 

@@ -1,3 +1,3 @@
-import { createHandlers } from './jobs.js';
+import { createHandlers } from './jobs.ts';
 
 export default createHandlers({ isDiskFull: true });

@@ -1,5 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises';
-import type { QuorateClient } from '../../../client/index.js';
+import type { QuorateClient } from '../../../client/index.ts';
 import {
   CRASHING_CHECKOUT,
   importRows,
@@ -10,7 +10,7 @@ import {
   STOREFRONT,
   taskOf,
   type WorkflowDefinition,
-} from './workload.js';
+} from './workload.ts';
 
 const ROUND_MS = 3000;
 const MINUTE_MS = 60_000;

@@ -6,7 +6,7 @@ import { createServer, STATUS_CODES } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { devNull } from 'node:os';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { HandlerContext } from '../../../protocol/handlers.js';
+import type { HandlerContext } from '../../../protocol/handlers.ts';
 
 /** An unassigned port, so connections are refused. */
 const CRM_URL = 'http://127.0.0.1:4/contacts';

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
-import { isWindows } from '../../../../system/platform.js';
-import { packageRoot } from '../../../shared/package.js';
+import { isWindows } from '../../../../system/platform.ts';
+import { packageRoot } from '../../../shared/package.ts';
 
 /** The folder of the demo's handlers and of the program of its services. */
 export const DEMO_DIRECTORY = join(packageRoot(), 'dist/src/cli/lib/demo');

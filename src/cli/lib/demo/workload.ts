@@ -1,9 +1,9 @@
 /** What the demo submits. demo.ts decides when. */
-import { isWindows } from '../../../../system/platform.js';
-import type { QuorateClient } from '../../../client/index.js';
-import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { DEMO_DIRECTORY } from './machines.js';
+import { isWindows } from '../../../../system/platform.ts';
+import type { QuorateClient } from '../../../client/index.ts';
+import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.ts';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import { DEMO_DIRECTORY } from './machines.ts';
 
 const CUSTOMERS = ['acme', 'globex', 'initech', 'umbrella', 'hooli'];
 const PEOPLE = ['ann', 'bo', 'carla', 'dev', 'emil', 'fatima', 'gus'];

@@ -3,7 +3,7 @@
  * `QUORATE_MANAGERS=$STAGING quorate purge` must not go to the cluster of the last login just
  * because `STAGING` is not set. So this file remembers which variables were empty.
  */
-import { UsageError } from '../../../terminal/exit.js';
+import { UsageError } from '../../../terminal/exit.ts';
 
 const emptyNames = new Set<string>();
 

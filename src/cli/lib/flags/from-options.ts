@@ -16,11 +16,11 @@ import {
   type Row,
   type Rows,
   toWords,
-} from '../../../model/options/option.js';
-import type { Patch } from '../../../model/options/queue.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { collect } from '../command.js';
-import { type FlagSyntax, SYNTAXES } from './syntaxes.js';
+} from '../../../model/options/option.ts';
+import type { Patch } from '../../../model/options/queue.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { collect } from '../command.ts';
+import { type FlagSyntax, SYNTAXES } from './syntaxes.ts';
 
 /** The values of a command's flags, under the names that commander gives them. */
 export interface FlagValues {

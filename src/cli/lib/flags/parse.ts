@@ -5,13 +5,13 @@ import {
   DEVICE_KIND_PATTERN,
   isId,
   SECRET_NAME_PATTERN,
-} from '../../../model/ids.js';
-import { parseDurationMs } from '../../../model/text/durations.js';
-import { parsePayload } from '../../../model/util/json-numbers.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { parseBytes } from '../../../protocol/sizes.js';
-import { type Endpoint, parseEndpoint } from '../../../shared/endpoint.js';
-import { UsageError } from '../../../terminal/exit.js';
+} from '../../../model/ids.ts';
+import { parseDurationMs } from '../../../model/text/durations.ts';
+import { parsePayload } from '../../../model/util/json-numbers.ts';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import { parseBytes } from '../../../protocol/sizes.ts';
+import { type Endpoint, parseEndpoint } from '../../../shared/endpoint.ts';
+import { UsageError } from '../../../terminal/exit.ts';
 
 /** Parses a flag if it was given. */
 export const parseOptional = <Rest extends unknown[], Value>(

@@ -2,10 +2,10 @@
  * How each kind of value is written on the command line. For example, the option `timeout` has the
  * syntax `duration`, so its flag takes `30s`. from-options.ts builds the flags from these syntaxes.
  */
-import type { Row, Syntax } from '../../../model/options/option.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { RTMIN, signalName, signalNumber } from '../../../worker/executors/signals.js';
-import * as parse from './parse.js';
+import type { Row, Syntax } from '../../../model/options/option.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { RTMIN, signalName, signalNumber } from '../../../worker/executors/signals.ts';
+import * as parse from './parse.ts';
 
 /** Both parsers throw UsageError. A flag with `parseAll` may be repeated. */
 export type FlagSyntax = { readonly placeholder: string; readonly example?: string } & (

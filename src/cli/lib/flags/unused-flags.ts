@@ -9,7 +9,7 @@
  * `refuseRepeats` prevents for the flags that select what a command acts on.
  */
 import { type Command, InvalidArgumentError, type Option } from 'commander';
-import { UsageError } from '../../../terminal/exit.js';
+import { UsageError } from '../../../terminal/exit.ts';
 
 /**
  * The flags that say how to reach a cluster. Scripts often pass them to every command, so a command

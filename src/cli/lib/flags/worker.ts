@@ -8,27 +8,27 @@ import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { isWindows } from '../../../../system/platform.js';
-import { isLoopback } from '../../../client/transport/loopback.js';
-import { nodeId } from '../../../model/ids.js';
-import { GRANT_ADVICE, parseGrant } from '../../../model/options/engine.js';
-import { ULIMIT_PATTERN } from '../../../model/options/ulimits.js';
-import { nameOf } from '../../../protocol/flag-names.js';
-import { invalidConfig, UsageError } from '../../../terminal/exit.js';
-import { baseUrlFor, readJoinCredentials } from '../../../terminal/token-file.js';
-import { rejectOnWindows } from '../../../worker/create-executors.js';
-import { runsInProcesses } from '../../../worker/create-handlers.js';
+import { isWindows } from '../../../../system/platform.ts';
+import { isLoopback } from '../../../client/transport/loopback.ts';
+import { nodeId } from '../../../model/ids.ts';
+import { GRANT_ADVICE, parseGrant } from '../../../model/options/engine.ts';
+import { ULIMIT_PATTERN } from '../../../model/options/ulimits.ts';
+import { nameOf } from '../../../protocol/flag-names.ts';
+import { invalidConfig, UsageError } from '../../../terminal/exit.ts';
+import { baseUrlFor, readJoinCredentials } from '../../../terminal/token-file.ts';
+import { rejectOnWindows } from '../../../worker/create-executors.ts';
+import { runsInProcesses } from '../../../worker/create-handlers.ts';
 import {
   getDefaultDataDir,
   holdsCertificate,
   listIdentityDirectories,
-} from '../../../worker/data-dir.js';
-import type { ContainerPolicy } from '../../../worker/executors/docker/policy.js';
-import { chooseExecUser } from '../../../worker/executors/exec/exec-user.js';
-import type { Isolation } from '../../../worker/executors/exec/launcher.js';
-import { isHost, isPortRange } from '../../../worker/options.js';
-import { findOwnInstance } from '../../../worker/own-instance.js';
-import type { ServiceFlags } from '../config/configuration.js';
+} from '../../../worker/data-dir.ts';
+import type { ContainerPolicy } from '../../../worker/executors/docker/policy.ts';
+import { chooseExecUser } from '../../../worker/executors/exec/exec-user.ts';
+import type { Isolation } from '../../../worker/executors/exec/launcher.ts';
+import { isHost, isPortRange } from '../../../worker/options.ts';
+import { findOwnInstance } from '../../../worker/own-instance.ts';
+import type { ServiceFlags } from '../config/configuration.ts';
 import {
   omitUndefined,
   parseCpuMillis,
@@ -42,7 +42,7 @@ import {
   parseOptional,
   parsePairs,
   parseSizeBytes,
-} from './parse.js';
+} from './parse.ts';
 
 export interface Flags extends ServiceFlags {
   managers: string;

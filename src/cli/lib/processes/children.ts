@@ -5,10 +5,10 @@ import { createServer } from 'node:net';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { isWindows } from '../../../../system/platform.js';
-import { systemClock } from '../../../shared/clock.js';
-import { packageRoot } from '../../../shared/package.js';
-import { tryParseObject } from '../../../shared/try-read.js';
+import { isWindows } from '../../../../system/platform.ts';
+import { systemClock } from '../../../shared/clock.ts';
+import { packageRoot } from '../../../shared/package.ts';
+import { tryParseObject } from '../../../shared/try-read.ts';
 
 export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const MAX_STDERR_LINES = 40;

@@ -2,10 +2,10 @@
 
 import { existsSync } from 'node:fs';
 import { isatty } from 'node:tty';
-import { shell } from '../../../model/text/shell.js';
-import { createDuplicateCheck } from '../../../shared/repeated-signals.js';
-import { EXIT, formatErrorMessage, toExitCode } from '../../../terminal/exit.js';
-import { printStderr } from '../../../terminal/output.js';
+import { shell } from '../../../model/text/shell.ts';
+import { createDuplicateCheck } from '../../../shared/repeated-signals.ts';
+import { EXIT, formatErrorMessage, toExitCode } from '../../../terminal/exit.ts';
+import { printStderr } from '../../../terminal/output.ts';
 
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
 export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';

@@ -5,12 +5,12 @@
  */
 import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
-import type { AgentWorker, InProcessWorker, WorkerSetup } from '../../../agent/worker.js';
-import { systemClock, type Timer } from '../../../shared/clock.js';
-import { type CliCode, toErrorCode, UsageError } from '../../../terminal/exit.js';
-import { parseCloseOptions, type WorkerCloseOptions } from '../../../worker/options.js';
-import { HANDLER_OOM_SCORE_OFFSET } from '../../../worker/resources/cgroups.js';
-import { STOP_EXTRA_MS } from './lifetime.js';
+import type { AgentWorker, InProcessWorker, WorkerSetup } from '../../../agent/worker.ts';
+import { systemClock, type Timer } from '../../../shared/clock.ts';
+import { type CliCode, toErrorCode, UsageError } from '../../../terminal/exit.ts';
+import { parseCloseOptions, type WorkerCloseOptions } from '../../../worker/options.ts';
+import { HANDLER_OOM_SCORE_OFFSET } from '../../../worker/resources/cgroups.ts';
+import { STOP_EXTRA_MS } from './lifetime.ts';
 
 /** A message from the agent to its worker process. */
 type Request<Flags> =

@@ -1,9 +1,9 @@
 /** Formats the groups of a queue. A group is a set of tasks, such as those of one customer. */
-import type { GroupView } from '../../../protocol/schemas/queues.js';
-import { formatCount, formatDuration, formatTime } from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
-import { clusterNowMs } from '../cluster-clock.js';
-import { column, formatFields, formatItems, numberColumn } from '../text/table.js';
+import type { GroupView } from '../../../protocol/schemas/queues.ts';
+import { formatCount, formatDuration, formatTime } from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
+import { clusterNowMs } from '../cluster-clock.ts';
+import { column, formatFields, formatItems, numberColumn } from '../text/table.ts';
 
 const formatName = ({ name }: GroupView): string => sanitize(name) || '(no group)';
 const formatOldest = ({ backlog, oldestDueAgeMs }: GroupView): string =>

@@ -1,11 +1,11 @@
 /** The table that `quorate queues` prints. */
 
-import { hasWait } from '../../../model/queue.js';
-import { type Condition, countCondition } from '../../../model/tasks/condition.js';
-import type { QueueView } from '../../../protocol/schemas/queues.js';
-import { formatCount, formatDuration, formatTime } from '../../../terminal/output.js';
-import { column, formatItems, type ItemColumn, numberColumn } from '../text/table.js';
-import { TIME_COLUMNS } from './task-times.js';
+import { hasWait } from '../../../model/queue.ts';
+import { type Condition, countCondition } from '../../../model/tasks/condition.ts';
+import type { QueueView } from '../../../protocol/schemas/queues.ts';
+import { formatCount, formatDuration, formatTime } from '../../../terminal/output.ts';
+import { column, formatItems, type ItemColumn, numberColumn } from '../text/table.ts';
+import { TIME_COLUMNS } from './task-times.ts';
 
 export function formatState({ paused, postponedUntil }: QueueView): string {
   if (paused) return 'paused';

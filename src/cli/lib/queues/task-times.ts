@@ -1,14 +1,14 @@
 /** Formats how long tasks have recently waited and run. */
-import { formatPreciseDuration } from '../../../model/text/durations.js';
-import type { QueueView } from '../../../protocol/schemas/queues.js';
+import { formatPreciseDuration } from '../../../model/text/durations.ts';
+import type { QueueView } from '../../../protocol/schemas/queues.ts';
 import type {
   HandlerRunTime,
   Percentiles,
   SlowTask,
-} from '../../../protocol/schemas/task-times.js';
-import { formatCount, formatDuration } from '../../../terminal/output.js';
-import { clusterNowMs } from '../cluster-clock.js';
-import { column, formatItems, numberColumn } from '../text/table.js';
+} from '../../../protocol/schemas/task-times.ts';
+import { formatCount, formatDuration } from '../../../terminal/output.ts';
+import { clusterNowMs } from '../cluster-clock.ts';
+import { column, formatItems, numberColumn } from '../text/table.ts';
 
 const WINDOW = 'in the last 10 to 15 min';
 

@@ -1,4 +1,4 @@
-import { forEachId } from '../command.js';
+import { forEachId } from '../command.ts';
 
 /** Returns the result for an id and its index in the batch, or rejects with its error. */
 export type Outcomes<Result> = (id: string, index: number) => Promise<Result>;

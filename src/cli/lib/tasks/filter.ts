@@ -1,19 +1,19 @@
 /** The flags that select tasks, such as --state and --queue, and the search for those tasks. */
 import { type Command, Option } from 'commander';
-import type { Client } from '../../../client/client.js';
-import type { TaskFilter } from '../../../client/task-calls.js';
-import { PENDING_REASONS, type PendingReason } from '../../../model/queue.js';
-import { UNDO_STATES, type UndoState } from '../../../model/steps/undo.js';
-import { CONDITIONS, type Condition } from '../../../model/tasks/condition.js';
-import { isFingerprint } from '../../../model/tasks/error-groups.js';
-import { KIND_FILTERS, type KindFilter } from '../../../model/tasks/kind.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { formatTime } from '../../../terminal/output.js';
-import { fetchClusterClock, parseSince, parseUntil } from '../cluster-clock.js';
-import { omitUndefined, parseId, parseOptional, parsePair } from '../flags/parse.js';
-import { refuseRepeats } from '../flags/unused-flags.js';
-import { ProgressBar } from '../text/progress-bar.js';
+import type { Client } from '../../../client/client.ts';
+import type { TaskFilter } from '../../../client/task-calls.ts';
+import { PENDING_REASONS, type PendingReason } from '../../../model/queue.ts';
+import { UNDO_STATES, type UndoState } from '../../../model/steps/undo.ts';
+import { CONDITIONS, type Condition } from '../../../model/tasks/condition.ts';
+import { isFingerprint } from '../../../model/tasks/error-groups.ts';
+import { KIND_FILTERS, type KindFilter } from '../../../model/tasks/kind.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { formatTime } from '../../../terminal/output.ts';
+import { fetchClusterClock, parseSince, parseUntil } from '../cluster-clock.ts';
+import { omitUndefined, parseId, parseOptional, parsePair } from '../flags/parse.ts';
+import { refuseRepeats } from '../flags/unused-flags.ts';
+import { ProgressBar } from '../text/progress-bar.ts';
 
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
 export interface FilterFlags {

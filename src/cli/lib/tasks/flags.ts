@@ -3,15 +3,15 @@
  * model/options/.
  */
 import type { Command } from 'commander';
-import type { Inputs } from '../../../model/options/option.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.js';
-import { REQUEST_ROWS } from '../../../model/options/task.js';
-import { CONDITIONS } from '../../../model/task.js';
-import { shell } from '../../../model/text/shell.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { keepElementTexts, keepInputText } from '../../../shared/input-texts.js';
-import { UsageError } from '../../../terminal/exit.js';
-import { collect } from '../command.js';
+import type { Inputs } from '../../../model/options/option.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.ts';
+import { REQUEST_ROWS } from '../../../model/options/task.ts';
+import { CONDITIONS } from '../../../model/task.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import { keepElementTexts, keepInputText } from '../../../shared/input-texts.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import { collect } from '../command.ts';
 import {
   addFlags,
   type Flag,
@@ -19,8 +19,8 @@ import {
   listFlags,
   parseFlags,
   rejectFlags,
-} from '../flags/from-options.js';
-import { parseId, parseInteger, parseJson, parsePair } from '../flags/parse.js';
+} from '../flags/from-options.ts';
+import { parseId, parseInteger, parseJson, parsePair } from '../flags/parse.ts';
 
 /** The values of the flags that describe a task. */
 export interface TaskFlags extends FlagValues {

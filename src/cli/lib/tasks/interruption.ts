@@ -10,13 +10,13 @@
  * - The task is shared with another caller, so that it must not be cancelled.
  * - The cancel fails, or the task has not ended some time after its stop timeout.
  */
-import type { Client } from '../../../client/client.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { systemClock, type Timer } from '../../../shared/clock.js';
-import { createDuplicateCheck } from '../../../shared/repeated-signals.js';
-import { formatError } from '../../../terminal/exit.js';
-import { printStderr } from '../../../terminal/output.js';
+import type { Client } from '../../../client/client.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { systemClock, type Timer } from '../../../shared/clock.ts';
+import { createDuplicateCheck } from '../../../shared/repeated-signals.ts';
+import { formatError } from '../../../terminal/exit.ts';
+import { printStderr } from '../../../terminal/output.ts';
 
 /** How long to wait for the task to end after Ctrl-C, in addition to the task's stop timeout. */
 const CANCEL_EXTRA_MS = 5000;

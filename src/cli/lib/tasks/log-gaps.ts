@@ -1,4 +1,4 @@
-import type { LogChunk } from '../../../client/tasks/logs.js';
+import type { LogChunk } from '../../../client/tasks/logs.ts';
 
 /** Finds out whether a part of the output that a reader has asked for has never arrived. */
 export class LogGaps {

@@ -1,4 +1,4 @@
-import type { LogChunk } from '../../../client/tasks/logs.js';
+import type { LogChunk } from '../../../client/tasks/logs.ts';
 
 type Stream = LogChunk['stream'];
 

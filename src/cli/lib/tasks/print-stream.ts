@@ -1,8 +1,8 @@
 /** Prints the stream of a task: the chunks that its handler emits while it runs. */
-import type { StreamEvent } from '../../../client/stream.js';
-import { HANDLER_STEP } from '../../../model/steps/stream.js';
-import { colorize, printStderr } from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
+import type { StreamEvent } from '../../../client/stream.ts';
+import { HANDLER_STEP } from '../../../model/steps/stream.ts';
+import { colorize, printStderr } from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
 
 /**
  * Prints chunks of text as they are, and each other chunk as a line of JSON. The names of the steps

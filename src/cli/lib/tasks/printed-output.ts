@@ -3,11 +3,11 @@
  * program wrote. Secrets are masked in it, a slow reader misses a part, and a retry begins the
  * output again. This file finds out whether any of that has happened.
  */
-import type { Client } from '../../../client/client.js';
-import type { LogChunk } from '../../../client/tasks/logs.js';
-import { decodeOutput } from '../../../client/tasks/output.js';
-import { reportsMaskedStdout } from '../../../model/worker-features.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import type { Client } from '../../../client/client.ts';
+import type { LogChunk } from '../../../client/tasks/logs.ts';
+import { decodeOutput } from '../../../client/tasks/output.ts';
+import { reportsMaskedStdout } from '../../../model/worker-features.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 
 interface PrintedAttempt {
   /** The bytes of stdout and stderr together, as in the positions of a log. */

@@ -1,11 +1,11 @@
 /** Tells the user of `quorate run` where the task is running, or why it is still pending. */
-import type { Client } from '../../../client/client.js';
-import { getShownLimit } from '../../../model/tasks/attempts.js';
-import { shell } from '../../../model/text/shell.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { pause, systemClock } from '../../../shared/clock.js';
-import { formatErrorLine } from '../../../terminal/text.js';
-import { formatDependencies, formatProgress } from '../text/describe.js';
+import type { Client } from '../../../client/client.ts';
+import { getShownLimit } from '../../../model/tasks/attempts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { pause, systemClock } from '../../../shared/clock.ts';
+import { formatErrorLine } from '../../../terminal/text.ts';
+import { formatDependencies, formatProgress } from '../text/describe.ts';
 
 const MIN_POLL_MS = 100;
 const MAX_POLL_MS = 1000;

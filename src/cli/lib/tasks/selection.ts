@@ -7,13 +7,13 @@
  * lists the tasks and changes each of them.
  */
 import type { Command } from 'commander';
-import type { Client } from '../../../client/client.js';
-import type { BulkFilter, BulkResult } from '../../../client/tasks/bulk.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { shell } from '../../../model/text/shell.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { EXIT, ExitError, formatError, UsageError } from '../../../terminal/exit.js';
+import type { Client } from '../../../client/client.ts';
+import type { BulkFilter, BulkResult } from '../../../client/tasks/bulk.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { EXIT, ExitError, formatError, UsageError } from '../../../terminal/exit.ts';
 import {
   continueOnOutputError,
   formatCount,
@@ -21,8 +21,8 @@ import {
   printJson,
   printResult,
   printStderr,
-} from '../../../terminal/output.js';
-import { clusterNowMs } from '../cluster-clock.js';
+} from '../../../terminal/output.ts';
+import { clusterNowMs } from '../cluster-clock.ts';
 import {
   CHANGES_STAY,
   type ClusterFlags,
@@ -30,10 +30,10 @@ import {
   forEachConcurrently,
   forEachId,
   withClient,
-} from '../command.js';
-import { parseId } from '../flags/parse.js';
-import { formatTaskTable } from '../text/describe.js';
-import { ProgressBar } from '../text/progress-bar.js';
+} from '../command.ts';
+import { parseId } from '../flags/parse.ts';
+import { formatTaskTable } from '../text/describe.ts';
+import { ProgressBar } from '../text/progress-bar.ts';
 import {
   addFilterOptions,
   checkFilter,
@@ -41,7 +41,7 @@ import {
   type FilterFlags,
   resolveFilter,
   search,
-} from './filter.js';
+} from './filter.ts';
 
 export interface SelectionFlags extends ClusterFlags, FilterFlags {
   dryRun?: boolean;

@@ -1,19 +1,19 @@
 /** Formats tasks and nodes for people. */
-import type { Alert } from '../../../model/alert.js';
-import { formatOtherOptions, TASK_ROWS } from '../../../model/options/task.js';
-import { describeUndoState, getShownOutcome, UNDO_LABELS } from '../../../model/steps/undo.js';
-import { getShownAttempt, getShownLimit, groupRuns } from '../../../model/tasks/attempts.js';
-import { getCondition } from '../../../model/tasks/condition.js';
-import { formatErrorChain } from '../../../model/tasks/error-text.js';
-import { describePayload } from '../../../model/tasks/payload.js';
-import { formatPreemptor } from '../../../model/tasks/preemption.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { shell } from '../../../model/text/shell.js';
-import type { WallTime } from '../../../model/time.js';
-import { stringifyJson } from '../../../model/util/json-numbers.js';
-import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { formatRun as formatRawRun } from '../../../protocol/text/run.js';
+import type { Alert } from '../../../model/alert.ts';
+import { formatOtherOptions, TASK_ROWS } from '../../../model/options/task.ts';
+import { describeUndoState, getShownOutcome, UNDO_LABELS } from '../../../model/steps/undo.ts';
+import { getShownAttempt, getShownLimit, groupRuns } from '../../../model/tasks/attempts.ts';
+import { getCondition } from '../../../model/tasks/condition.ts';
+import { formatErrorChain } from '../../../model/tasks/error-text.ts';
+import { describePayload } from '../../../model/tasks/payload.ts';
+import { formatPreemptor } from '../../../model/tasks/preemption.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { WallTime } from '../../../model/time.ts';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
+import type { NodeView } from '../../../protocol/schemas/nodes.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { formatRun as formatRawRun } from '../../../protocol/text/run.ts';
 import {
   colorize,
   colorizeState,
@@ -21,9 +21,9 @@ import {
   formatDuration,
   formatMemory,
   formatTime,
-} from '../../../terminal/output.js';
-import { formatErrorLine, sanitize } from '../../../terminal/text.js';
-import { column, formatFields, formatItems, type ItemColumn, numberColumn } from './table.js';
+} from '../../../terminal/output.ts';
+import { formatErrorLine, sanitize } from '../../../terminal/text.ts';
+import { column, formatFields, formatItems, type ItemColumn, numberColumn } from './table.ts';
 
 /** What a task runs, on one line. */
 export const formatRun = (run: unknown): string => sanitize(formatRawRun(run));

@@ -1,11 +1,11 @@
-import { systemClock, type Timer } from '../../../shared/clock.js';
+import { systemClock, type Timer } from '../../../shared/clock.ts';
 import {
   colorize,
   formatCount,
   formatDuration,
   isTerminal,
   terminalWidth,
-} from '../../../terminal/output.js';
+} from '../../../terminal/output.ts';
 
 /** When the progress first appears, and how often it is updated with and without a terminal. */
 const SILENT_MS = 1000;

@@ -1,7 +1,7 @@
-import { UNAVAILABLE_USAGE } from '../../../model/tasks/usage.js';
-import type { ServiceUsage, TaskUsage } from '../../../protocol/schemas/usage.js';
-import { formatCount, formatDuration } from '../../../terminal/output.js';
-import { numberColumn } from './table.js';
+import { UNAVAILABLE_USAGE } from '../../../model/tasks/usage.ts';
+import type { ServiceUsage, TaskUsage } from '../../../protocol/schemas/usage.ts';
+import { formatCount, formatDuration } from '../../../terminal/output.ts';
+import { numberColumn } from './table.ts';
 
 type Figures = TaskUsage | ServiceUsage;
 

@@ -1,6 +1,6 @@
 /** Lays out the tables and the lists of fields that commands print. */
 import { createRequire } from 'node:module';
-import { colorize, terminalWidth } from '../../../terminal/output.js';
+import { colorize, terminalWidth } from '../../../terminal/output.ts';
 
 const GAP = '  ';
 const MIN_SHRUNK_WIDTH = 8;
@@ -122,7 +122,7 @@ const ASCII = /^[ -~…]*$/;
 const MAX_MEASURED_LENGTH = 2048;
 /** The Unicode libraries slow down the start, so they are loaded only for text beyond ASCII. */
 const require = createRequire(import.meta.url);
-const loadWideText = () => require('./wide-text.js') as typeof import('./wide-text.js');
+const loadWideText = () => require('./wide-text.js') as typeof import('./wide-text.ts');
 
 /** The width of `text` in terminal cells, without colours. */
 function displayWidth(text: string): number {

@@ -1,14 +1,14 @@
-import type { WorkflowRequest } from '../../../protocol/schemas/workflows.js';
-import { UsageError } from '../../../terminal/exit.js';
-import type { DefinitionFile } from '../config/definition-file.js';
-import { parseId, parsePair } from '../flags/parse.js';
+import type { WorkflowRequest } from '../../../protocol/schemas/workflows.ts';
+import { UsageError } from '../../../terminal/exit.ts';
+import type { DefinitionFile } from '../config/definition-file.ts';
+import { parseId, parsePair } from '../flags/parse.ts';
 import {
   commandDefaults,
   rejectSingleTaskFlags,
   type TaskFlags,
   taskDefaults,
   withCommandDefaults,
-} from '../tasks/flags.js';
+} from '../tasks/flags.ts';
 
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
@@ -25,9 +25,9 @@ export async function readWorkflowFile(
   rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix'], 'the file');
 
   // The parser is loaded only if there is a file.
-  const { DefinitionFile } = await import('../config/definition-file.js');
+  const { DefinitionFile } = await import('../config/definition-file.ts');
   const file = new DefinitionFile(path);
-  const { didYouMean, nearest } = await import('../../../protocol/did-you-mean.js');
+  const { didYouMean, nearest } = await import('../../../protocol/did-you-mean.ts');
 
   const written = file.content as WorkflowRequest;
   if (!Array.isArray(written.tasks)) {

@@ -5,15 +5,15 @@
  * written since the previous round. A few logs are read ahead, but they are printed in the order of
  * the list, so that the last line of `build` comes before the first line of its dependent `test`.
  */
-import type { Client } from '../../../client/client.js';
-import type { LogChunk, LogOffset, LogOptions } from '../../../client/tasks/logs.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
-import { formatError } from '../../../terminal/exit.js';
-import { formatCount } from '../../../terminal/output.js';
-import { sanitize } from '../../../terminal/text.js';
-import type { LogGaps } from '../tasks/log-gaps.js';
-import { formatLineTime, LogLines } from '../tasks/log-lines.js';
+import type { Client } from '../../../client/client.ts';
+import type { LogChunk, LogOffset, LogOptions } from '../../../client/tasks/logs.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
+import { formatError } from '../../../terminal/exit.ts';
+import { formatCount } from '../../../terminal/output.ts';
+import { sanitize } from '../../../terminal/text.ts';
+import type { LogGaps } from '../tasks/log-gaps.ts';
+import { formatLineTime, LogLines } from '../tasks/log-lines.ts';
 
 type LogSource = Pick<Client, 'logs'> & {
   readonly workflows: { listTasks(id: string): AsyncIterable<WorkflowTask> };

@@ -1,15 +1,15 @@
 /** Follows a workflow or array on the terminal. The tasks of a workflow are called its members. */
-import type { Client } from '../../../client/client.js';
-import type { WorkflowTask, WorkflowView } from '../../../protocol/schemas/workflows.js';
-import { colorizeState, formatCount, formatDuration } from '../../../terminal/output.js';
-import { formatConditionNote } from '../text/describe.js';
-import { ProgressBar } from '../text/progress-bar.js';
+import type { Client } from '../../../client/client.ts';
+import type { WorkflowTask, WorkflowView } from '../../../protocol/schemas/workflows.ts';
+import { colorizeState, formatCount, formatDuration } from '../../../terminal/output.ts';
+import { formatConditionNote } from '../text/describe.ts';
+import { ProgressBar } from '../text/progress-bar.ts';
 import {
   createLinePrinter,
   formatMemberId,
   type WorkflowLogOptions,
   WorkflowLogs,
-} from './logs.js';
+} from './logs.ts';
 
 const POLL_MS = 500;
 /** Listing a large workflow keeps a manager busy, so it is listed less often. */

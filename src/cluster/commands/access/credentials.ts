@@ -6,13 +6,13 @@ import {
   MAX_LOGINS_PER_TOKEN,
   MAX_TOKENS,
   type Token,
-} from '../../../model/access/credentials.js';
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { toWallTime } from '../../../model/dates.js';
-import type { WallTime } from '../../../model/time.js';
-import { hasRule } from '../../../model/versions.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { releaseName, revocableTokens } from '../nodes/owners.js';
+} from '../../../model/access/credentials.ts';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { toWallTime } from '../../../model/dates.ts';
+import type { WallTime } from '../../../model/time.ts';
+import { hasRule } from '../../../model/versions.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { releaseName, revocableTokens } from '../nodes/owners.ts';
 
 /** Deletes the expired tokens that no schedule uses. Returns the ids of all expired tokens. */
 function pruneExpiredTokens(state: ClusterState): Set<string> {

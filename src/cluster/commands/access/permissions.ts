@@ -5,17 +5,17 @@
  * outside the scope is reported as not found.
  */
 
-import { checkRestrictions } from '../../../model/access/permissions.js';
-import { canSee, inScope, toScope } from '../../../model/access/scope.js';
-import type { Command, CommandOf, Rejection, Subject } from '../../../model/command.js';
-import { scheduleId, taskId } from '../../../model/ids.js';
-import { listSecretIds, toSecretOwner } from '../../../model/secret.js';
-import type { TaskSpec } from '../../../model/task.js';
-import { checkApplication } from '../../queries/deployments/applications.js';
-import { findTask } from '../../queries/views.js';
-import type { Reader } from '../../queries/workflows/workflows.js';
-import { getQueueSettings } from '../../state/queues/table.js';
-import { resolveSettings } from '../queues/settings.js';
+import { checkRestrictions } from '../../../model/access/permissions.ts';
+import { canSee, inScope, toScope } from '../../../model/access/scope.ts';
+import type { Command, CommandOf, Rejection, Subject } from '../../../model/command.ts';
+import { scheduleId, taskId } from '../../../model/ids.ts';
+import { listSecretIds, toSecretOwner } from '../../../model/secret.ts';
+import type { TaskSpec } from '../../../model/task.ts';
+import { checkApplication } from '../../queries/deployments/applications.ts';
+import { findTask } from '../../queries/views.ts';
+import type { Reader } from '../../queries/workflows/workflows.ts';
+import { getQueueSettings } from '../../state/queues/table.ts';
+import { resolveSettings } from '../queues/settings.ts';
 
 /** A task that does not exist passes, so that the command itself can report that. */
 export function checkTask(

@@ -2,9 +2,9 @@
  * The store for backups is part of the record of tokens and keys. An independent copy of a cluster
  * is restored without that record, so the copy starts without the store and its credentials.
  */
-import { type BackupStore, isSamePlace } from '../../../model/backups/store.js';
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { ApplyContext } from '../../state/state.js';
+import { type BackupStore, isSamePlace } from '../../../model/backups/store.ts';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { ApplyContext } from '../../state/state.ts';
 
 function putStore({ state, index }: ApplyContext, store: BackupStore | undefined): Outcome {
   state.access.backupStore = store;

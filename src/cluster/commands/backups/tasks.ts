@@ -1,8 +1,8 @@
-import { queueOf } from '../../../model/queue.js';
-import type { Task } from '../../../model/task.js';
-import { listTaskRecords } from '../../queries/backups.js';
-import type { ApplyContext } from '../../state/state.js';
-import { updateNode } from '../nodes/changes.js';
+import { queueOf } from '../../../model/queue.ts';
+import type { Task } from '../../../model/task.ts';
+import { listTaskRecords } from '../../queries/backups.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { updateNode } from '../nodes/changes.ts';
 
 const MAX_REASON_CHARS = 512;
 

@@ -43,24 +43,24 @@ import {
   KEEPS_OLD_MS,
   toRestoredId,
   type VolumeBackups,
-} from '../../../model/backups/volumes.js';
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
-import type { StoredOptions } from '../../../model/task.js';
-import { createSpec, withOptions } from '../../../model/tasks/spec.js';
-import { shell } from '../../../model/text/shell.js';
-import { MAX_VOLUMES } from '../../../model/volume.js';
-import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
-import { getVolumeClaims } from '../../queries/deployments/applications.js';
-import { isSame } from '../../queries/services/services.js';
-import { findVolumeProblem } from '../../queries/volumes.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { updateNode } from '../nodes/changes.js';
-import { requestStop } from '../tasks/attempts.js';
-import { addTask, findFreeId } from '../tasks/create.js';
-import { cancel, supersedeAttempt } from '../tasks/finish.js';
-import { cancelTest, checkNoRestore, conflict, discard } from '../volumes/volumes.js';
-import { putVolume } from '../volumes/worker-copies.js';
+} from '../../../model/backups/volumes.ts';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { Epoch, NodeId, TaskId } from '../../../model/ids.ts';
+import type { StoredOptions } from '../../../model/task.ts';
+import { createSpec, withOptions } from '../../../model/tasks/spec.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { MAX_VOLUMES } from '../../../model/volume.ts';
+import { listAttemptsOn, listTaskRecords } from '../../queries/backups.ts';
+import { getVolumeClaims } from '../../queries/deployments/applications.ts';
+import { isSame } from '../../queries/services/services.ts';
+import { findVolumeProblem } from '../../queries/volumes.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { updateNode } from '../nodes/changes.ts';
+import { requestStop } from '../tasks/attempts.ts';
+import { addTask, findFreeId } from '../tasks/create.ts';
+import { cancel, supersedeAttempt } from '../tasks/finish.ts';
+import { cancelTest, checkNoRestore, conflict, discard } from '../volumes/volumes.ts';
+import { putVolume } from '../volumes/worker-copies.ts';
 
 /** A dump that writes without end must not keep all later backups from running. */
 const BACKUP_TIMEOUT_MS = 12 * 3_600_000;

@@ -3,7 +3,7 @@
  * whether a command is needed, and `apply` calls it again, because the state may have moved on.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
 import {
   type DeploymentFailure,
   type DeploymentHistory,
@@ -14,27 +14,27 @@ import {
   getLatest,
   type KeptReason,
   type PendingSchedule,
-} from '../../../model/deployment.js';
-import type { ScheduleId } from '../../../model/ids.js';
-import { toTriggerTime } from '../../../model/schedule.js';
-import { listSecretIds } from '../../../model/secret.js';
-import { isSingleWriter, type Service } from '../../../model/service.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { unreachable } from '../../../model/util/invariant.js';
+} from '../../../model/deployment.ts';
+import type { ScheduleId } from '../../../model/ids.ts';
+import { toTriggerTime } from '../../../model/schedule.ts';
+import { listSecretIds } from '../../../model/secret.ts';
+import { isSingleWriter, type Service } from '../../../model/service.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { unreachable } from '../../../model/util/invariant.ts';
 import {
   findFailure,
   findLiveService,
   hasReturned,
   hasSucceeded,
-} from '../../queries/deployments/deployments.js';
-import { listWaitingServices } from '../../queries/deployments/migration-order.js';
-import { listPrunedInTheWay } from '../../queries/deployments/pruned-services.js';
-import { isSame } from '../../queries/services/services.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { removeSchedule, setSchedulePaused, storeSchedule } from '../schedules/schedules.js';
-import { putService } from '../services/rollouts.js';
-import { checkSecrets } from '../services/secrets.js';
-import { putHistory, withKept, withState } from './history.js';
+} from '../../queries/deployments/deployments.ts';
+import { listWaitingServices } from '../../queries/deployments/migration-order.ts';
+import { listPrunedInTheWay } from '../../queries/deployments/pruned-services.ts';
+import { isSame } from '../../queries/services/services.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { removeSchedule, setSchedulePaused, storeSchedule } from '../schedules/schedules.ts';
+import { putService } from '../services/rollouts.ts';
+import { checkSecrets } from '../services/secrets.ts';
+import { putHistory, withKept, withState } from './history.ts';
 import {
   closeGates,
   mayHaveChangedData,
@@ -42,8 +42,8 @@ import {
   restoreService,
   toFormer,
   toSharedFailure,
-} from './revert-services.js';
-import { resumeRollback } from './roll-back.js';
+} from './revert-services.ts';
+import { resumeRollback } from './roll-back.ts';
 
 type Step =
   | { readonly type: 'complete'; readonly plan: DeploymentPlan }

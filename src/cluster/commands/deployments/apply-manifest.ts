@@ -6,22 +6,22 @@
  * The services and schedules of an application are stored by a deployment (../deployments/).
  */
 
-import type { ManifestPart, Outcome } from '../../../model/command.js';
-import type { AppliedChange, Call, RecordedCall } from '../../../model/repeated-call.js';
-import { unreachable } from '../../../model/util/invariant.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { storePolicies } from '../backups/volumes.js';
-import { storeQueue } from '../queues/settings.js';
-import { removeSchedule, storeSchedule } from '../schedules/schedules.js';
-import { changeService } from '../services/change.js';
-import { linkVersions } from '../services/rollouts.js';
-import { checkSecrets, storeLogins } from '../services/secrets.js';
-import { storeService } from '../services/services.js';
-import { beginDeployment, isDeployed, overrideDeployment } from './begin.js';
-import { createPartCheck, type PermissionCheck } from './check-manifest.js';
-import { isAlreadyStored, type Manifest } from './manifest-parts.js';
-import { adoptVolumes } from './owners.js';
-import { setApplicationNode } from './single-node.js';
+import type { ManifestPart, Outcome } from '../../../model/command.ts';
+import type { AppliedChange, Call, RecordedCall } from '../../../model/repeated-call.ts';
+import { unreachable } from '../../../model/util/invariant.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { storePolicies } from '../backups/volumes.ts';
+import { storeQueue } from '../queues/settings.ts';
+import { removeSchedule, storeSchedule } from '../schedules/schedules.ts';
+import { changeService } from '../services/change.ts';
+import { linkVersions } from '../services/rollouts.ts';
+import { checkSecrets, storeLogins } from '../services/secrets.ts';
+import { storeService } from '../services/services.ts';
+import { beginDeployment, isDeployed, overrideDeployment } from './begin.ts';
+import { createPartCheck, type PermissionCheck } from './check-manifest.ts';
+import { isAlreadyStored, type Manifest } from './manifest-parts.ts';
+import { adoptVolumes } from './owners.ts';
+import { setApplicationNode } from './single-node.ts';
 
 /** The services of the application may run on any nodes. */
 const ANY_NODE = undefined;

@@ -4,7 +4,7 @@
  * gates. The schedules and the removals go into the plan, which advance.ts carries out later.
  */
 
-import type { CommandOf } from '../../../model/command.js';
+import type { CommandOf } from '../../../model/command.ts';
 import {
   type DeploymentChange,
   type DeploymentHistory,
@@ -12,28 +12,28 @@ import {
   type FormerService,
   isResumedRollback,
   type PendingSchedule,
-} from '../../../model/deployment.js';
-import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import { completeSchedule } from '../../../model/schedule.js';
-import { getVersion, needsMigration, type Service } from '../../../model/service.js';
-import { must } from '../../../model/util/invariant.js';
+} from '../../../model/deployment.ts';
+import { ANONYMOUS_ACTOR } from '../../../model/event.ts';
+import { completeSchedule } from '../../../model/schedule.ts';
+import { getVersion, needsMigration, type Service } from '../../../model/service.ts';
+import { must } from '../../../model/util/invariant.ts';
 import {
   findLiveService,
   findPlan,
   hasSucceeded,
   isRolledOut,
-} from '../../queries/deployments/deployments.js';
-import { findMigrationNeeds } from '../../queries/deployments/migration-order.js';
-import { isUpToDate, listServicesOf } from '../../queries/services/secrets.js';
-import { isSame } from '../../queries/services/services.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { isScheduleStored, sameSchedule } from '../schedules/schedules.js';
-import { putService, withGate } from '../services/rollouts.js';
-import { isServiceStored, pickSettings, storeService } from '../services/services.js';
-import { completeDeployment } from './advance.js';
-import { addDeployment, createHistory, listChanges, putHistory } from './history.js';
-import { listParts, type Manifest } from './manifest-parts.js';
-import { listExclusive, withFormer } from './revert-services.js';
+} from '../../queries/deployments/deployments.ts';
+import { findMigrationNeeds } from '../../queries/deployments/migration-order.ts';
+import { isUpToDate, listServicesOf } from '../../queries/services/secrets.ts';
+import { isSame } from '../../queries/services/services.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { isScheduleStored, sameSchedule } from '../schedules/schedules.ts';
+import { putService, withGate } from '../services/rollouts.ts';
+import { isServiceStored, pickSettings, storeService } from '../services/services.ts';
+import { completeDeployment } from './advance.ts';
+import { addDeployment, createHistory, listChanges, putHistory } from './history.ts';
+import { listParts, type Manifest } from './manifest-parts.ts';
+import { listExclusive, withFormer } from './revert-services.ts';
 
 type Upsert = CommandOf<'upsertService'>;
 

@@ -4,15 +4,15 @@
  * again.
  */
 
-import type { ManifestPart, Outcome, Rejection } from '../../../model/command.js';
-import { getVolumeOwners } from '../../queries/deployments/applications.js';
-import type { CheckContext } from '../../state/usage.js';
-import { checkQueueSettings, resolveSettings } from '../queues/settings.js';
-import type { PlannedLimiters } from '../queues/shared-limits.js';
-import { checkScheduleUpsert } from '../schedules/schedules.js';
-import { checkService } from '../services/services.js';
-import { isAlreadyStored, listParts, type Manifest } from './manifest-parts.js';
-import { checkOwners, checkSameFile } from './owners.js';
+import type { ManifestPart, Outcome, Rejection } from '../../../model/command.ts';
+import { getVolumeOwners } from '../../queries/deployments/applications.ts';
+import type { CheckContext } from '../../state/usage.ts';
+import { checkQueueSettings, resolveSettings } from '../queues/settings.ts';
+import type { PlannedLimiters } from '../queues/shared-limits.ts';
+import { checkScheduleUpsert } from '../schedules/schedules.ts';
+import { checkService } from '../services/services.ts';
+import { isAlreadyStored, listParts, type Manifest } from './manifest-parts.ts';
+import { checkOwners, checkSameFile } from './owners.ts';
 
 /** `checkPermission` of table.ts. It is passed in, because importing it would create a cycle. */
 export type PermissionCheck = (context: CheckContext, part: ManifestPart) => Rejection | null;

@@ -1,6 +1,6 @@
 /* Stores the deployments of an application, and keeps their history within its bounds. */
 
-import { partsOf } from '../../../model/access/scope.js';
+import { partsOf } from '../../../model/access/scope.ts';
 import {
   BEFORE_HISTORY,
   type Deployment,
@@ -11,17 +11,17 @@ import {
   type KeptReason,
   listPlannedSchedules,
   type RollbackStep,
-} from '../../../model/deployment.js';
-import type { ScheduleSpec } from '../../../model/schedule.js';
-import { getVersion, type ServiceSettings } from '../../../model/service.js';
+} from '../../../model/deployment.ts';
+import type { ScheduleSpec } from '../../../model/schedule.ts';
+import { getVersion, type ServiceSettings } from '../../../model/service.ts';
 import {
   findLiveService,
   findPlan,
   listHeldSchedules,
-} from '../../queries/deployments/deployments.js';
-import { isSame } from '../../queries/services/services.js';
-import { historyBytes } from '../../state/deployments.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
+} from '../../queries/deployments/deployments.ts';
+import { isSame } from '../../queries/services/services.ts';
+import { historyBytes } from '../../state/deployments.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
 
 const MAX_DEPLOYMENTS = 20;
 const MAX_ROLLBACK_STEPS = 10;

@@ -3,15 +3,15 @@
  * a queue, service or schedule, or that remove a service or schedule.
  */
 
-import type { CommandOf, ManifestPart } from '../../../model/command.js';
-import { sameJson } from '../../codec/json.js';
-import { listServiceVolumes, listTaskVolumes } from '../../queries/deployments/applications.js';
-import { isSame } from '../../queries/services/services.js';
-import { getQueueSettings, getQueueUpdates } from '../../state/queues/table.js';
-import type { CheckContext } from '../../state/usage.js';
-import { resolveSettings, resolveUpdates } from '../queues/settings.js';
-import { isScheduleStored } from '../schedules/schedules.js';
-import { isServiceStored } from '../services/services.js';
+import type { CommandOf, ManifestPart } from '../../../model/command.ts';
+import { sameJson } from '../../codec/json.ts';
+import { listServiceVolumes, listTaskVolumes } from '../../queries/deployments/applications.ts';
+import { isSame } from '../../queries/services/services.ts';
+import { getQueueSettings, getQueueUpdates } from '../../state/queues/table.ts';
+import type { CheckContext } from '../../state/usage.ts';
+import { resolveSettings, resolveUpdates } from '../queues/settings.ts';
+import { isScheduleStored } from '../schedules/schedules.ts';
+import { isServiceStored } from '../services/services.ts';
 
 export type Manifest = CommandOf<'applyManifest'>;
 

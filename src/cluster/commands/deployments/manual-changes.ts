@@ -1,12 +1,12 @@
 /* Keeps a deployment, and a later rollback, from undoing what a user has done to one service. */
 
-import type { Outcome } from '../../../model/command.js';
-import type { DeploymentHistory, FormerService } from '../../../model/deployment.js';
-import { getMaxReplicas, type Service } from '../../../model/service.js';
-import type { ApplyContext } from '../../state/state.js';
-import { changeService } from '../services/change.js';
-import { putHistory } from './history.js';
-import { mayHaveOverwritten } from './revert-services.js';
+import type { Outcome } from '../../../model/command.ts';
+import type { DeploymentHistory, FormerService } from '../../../model/deployment.ts';
+import { getMaxReplicas, type Service } from '../../../model/service.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { changeService } from '../services/change.ts';
+import { putHistory } from './history.ts';
+import { mayHaveOverwritten } from './revert-services.ts';
 
 type Command = Parameters<typeof changeService>[1];
 

@@ -12,16 +12,16 @@
  * even if the volume now belongs to another application.
  */
 
-import type { OwnedKind } from '../../../model/application.js';
-import type { CommandOf, ManifestPart, Rejection } from '../../../model/command.js';
-import type { ScheduleId } from '../../../model/ids.js';
-import { getVersion, type Service } from '../../../model/service.js';
-import { listServiceVolumes, listTaskVolumes } from '../../queries/deployments/applications.js';
-import { findPendingSchedule } from '../../queries/deployments/deployments.js';
-import { isSame } from '../../queries/services/services.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { putVolume } from '../volumes/worker-copies.js';
-import { listVolumes, type Manifest } from './manifest-parts.js';
+import type { OwnedKind } from '../../../model/application.ts';
+import type { CommandOf, ManifestPart, Rejection } from '../../../model/command.ts';
+import type { ScheduleId } from '../../../model/ids.ts';
+import { getVersion, type Service } from '../../../model/service.ts';
+import { listServiceVolumes, listTaskVolumes } from '../../queries/deployments/applications.ts';
+import { findPendingSchedule } from '../../queries/deployments/deployments.ts';
+import { isSame } from '../../queries/services/services.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { putVolume } from '../volumes/worker-copies.ts';
+import { listVolumes, type Manifest } from './manifest-parts.ts';
 
 /** The `application` of a file without a name, and the owner of what no application owns. */
 const NO_APPLICATION = '';

@@ -4,8 +4,8 @@
  * `restoreService` then changes one service. No migration runs.
  */
 
-import type { FormerService, KeptReason } from '../../../model/deployment.js';
-import type { NodeId } from '../../../model/ids.js';
+import type { FormerService, KeptReason } from '../../../model/deployment.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   asRunning,
   findFallback,
@@ -14,25 +14,25 @@ import {
   type RolloutFailure,
   type Service,
   type ServiceVersion,
-} from '../../../model/service.js';
-import { findLiveService, writeSameData } from '../../queries/deployments/deployments.js';
+} from '../../../model/service.ts';
+import { findLiveService, writeSameData } from '../../queries/deployments/deployments.ts';
 import {
   getServingPins,
   listLostPins,
   listServicesOf,
   pinSecrets,
-} from '../../queries/services/secrets.js';
-import { isSame, mayHaveRunUnstable, runsTheSame } from '../../queries/services/services.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { returnToVersion } from '../services/change.js';
+} from '../../queries/services/secrets.ts';
+import { isSame, mayHaveRunUnstable, runsTheSame } from '../../queries/services/services.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { returnToVersion } from '../services/change.ts';
 import {
   asRollback,
   beginRollout,
   failRollout,
   putService,
   withGate,
-} from '../services/rollouts.js';
-import { addVersion, createService, withSettings } from '../services/services.js';
+} from '../services/rollouts.ts';
+import { addVersion, createService, withSettings } from '../services/services.ts';
 
 /** Notes what a service of the application is now, before a deployment changes it. */
 export function toFormer(state: ClusterState, application: string, id: string): FormerService {

@@ -4,8 +4,8 @@
  * file: the services change now, and the schedules and removals follow when that has succeeded.
  */
 
-import type { CommandOf, Outcome, Rejection } from '../../../model/command.js';
-import { toWallTime } from '../../../model/dates.js';
+import type { CommandOf, Outcome, Rejection } from '../../../model/command.ts';
+import { toWallTime } from '../../../model/dates.ts';
 import {
   type Deployment,
   type DeploymentChange,
@@ -17,26 +17,26 @@ import {
   getLatest,
   listRollbackTargets,
   type PendingSchedule,
-} from '../../../model/deployment.js';
-import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import { listSecretIds } from '../../../model/secret.js';
-import { isSingleWriter, MAX_SERVICES } from '../../../model/service.js';
-import { shell } from '../../../model/text/shell.js';
-import { listServiceVolumes } from '../../queries/deployments/applications.js';
-import { findLiveService } from '../../queries/deployments/deployments.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { checkSchedule } from '../access/permissions.js';
-import { putService } from '../services/rollouts.js';
-import { checkSecrets } from '../services/secrets.js';
-import { checkVersionCount } from '../services/services.js';
-import { addDeployment, listChanges, toServiceChange } from './history.js';
+} from '../../../model/deployment.ts';
+import { ANONYMOUS_ACTOR } from '../../../model/event.ts';
+import { listSecretIds } from '../../../model/secret.ts';
+import { isSingleWriter, MAX_SERVICES } from '../../../model/service.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { listServiceVolumes } from '../../queries/deployments/applications.ts';
+import { findLiveService } from '../../queries/deployments/deployments.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { checkSchedule } from '../access/permissions.ts';
+import { putService } from '../services/rollouts.ts';
+import { checkSecrets } from '../services/secrets.ts';
+import { checkVersionCount } from '../services/services.ts';
+import { addDeployment, listChanges, toServiceChange } from './history.ts';
 import {
   closeGates,
   planReturn,
   type ReturnPlan,
   restoreService,
   withFormer,
-} from './revert-services.js';
+} from './revert-services.ts';
 
 type Command = CommandOf<'rollbackApplication'>;
 

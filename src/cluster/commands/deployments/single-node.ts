@@ -1,6 +1,6 @@
-import type { NodeId } from '../../../model/ids.js';
-import type { ApplyContext } from '../../state/state.js';
-import { putService } from '../services/rollouts.js';
+import type { NodeId } from '../../../model/ids.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { putService } from '../services/rollouts.ts';
 
 /**
  * Stores an application's node in all of its services. `nodeId` is null while the node has yet to

@@ -1,6 +1,6 @@
-import type { NodeId } from '../../../model/ids.js';
-import { markNode } from '../../state/dirty-set.js';
-import type { ApplyContext, NodeEntry } from '../../state/state.js';
+import type { NodeId } from '../../../model/ids.ts';
+import { markNode } from '../../state/dirty-set.ts';
+import type { ApplyContext, NodeEntry } from '../../state/state.ts';
 
 /** Call this after changing a node. It has the node's record written, and announces the change. */
 export function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): void {

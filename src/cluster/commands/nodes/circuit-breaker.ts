@@ -36,16 +36,16 @@
  * Reasons and price: docs/decisions/tasks.md#broken-nodes.
  */
 
-import type { FailureRate } from '../../../model/node.js';
-import { isJob } from '../../../model/tasks/kind.js';
+import type { FailureRate } from '../../../model/node.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
 import {
   hasBetterNode,
   hasHealthyPeer,
   hasOtherNode,
   isPaced,
   regroupCandidate,
-} from '../../queries/nodes/avoidance.js';
-import { hasWaitedOutHold } from '../../queries/tasks/last-attempts.js';
+} from '../../queries/nodes/avoidance.ts';
+import { hasWaitedOutHold } from '../../queries/tasks/last-attempts.ts';
 import {
   describeWork,
   EXCESS,
@@ -60,10 +60,10 @@ import {
   isSlowed,
   MIXED_WORK,
   rateDueAt,
-} from '../../state/nodes/failure-rates.js';
-import { FAILURE_RATE_BYTES } from '../../state/sizes.js';
-import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
-import { checkNodeSpace } from '../../state/usage.js';
+} from '../../state/nodes/failure-rates.ts';
+import { FAILURE_RATE_BYTES } from '../../state/sizes.ts';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { checkNodeSpace } from '../../state/usage.ts';
 import {
   assignedAt,
   countsFor,
@@ -75,7 +75,7 @@ import {
   REVIEW_MS,
   saveRate,
   WINDOW_PEERS,
-} from './peer-comparison.js';
+} from './peer-comparison.ts';
 
 /** A rate covers about this many starts, and two more for each attempt that the node runs. */
 const WINDOW_STARTS = 24;

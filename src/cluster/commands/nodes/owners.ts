@@ -18,14 +18,14 @@ import {
   type NodeOwner,
   type Token,
   type WorkerCredential,
-} from '../../../model/access/credentials.js';
-import { isWithin, scopeOf } from '../../../model/access/scope.js';
-import type { Command, Outcome } from '../../../model/command.js';
-import type { NodeId } from '../../../model/ids.js';
-import type { Node } from '../../../model/node.js';
-import { hasRule } from '../../../model/versions.js';
-import { sameJson } from '../../codec/json.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
+} from '../../../model/access/credentials.ts';
+import { isWithin, scopeOf } from '../../../model/access/scope.ts';
+import type { Command, Outcome } from '../../../model/command.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { Node } from '../../../model/node.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { sameJson } from '../../codec/json.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
 

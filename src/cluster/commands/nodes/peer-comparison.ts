@@ -10,9 +10,9 @@
  * `firstEpoch` has begun after the first failed attempt.
  */
 
-import type { FailureRate } from '../../../model/node.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { avoidsNode } from '../../queries/nodes/avoidance.js';
+import type { FailureRate } from '../../../model/node.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { avoidsNode } from '../../queries/nodes/avoidance.ts';
 import {
   describeWork,
   expectedShare,
@@ -23,8 +23,8 @@ import {
   isProven,
   isSlowed,
   MIXED_WORK,
-} from '../../state/nodes/failure-rates.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
+} from '../../state/nodes/failure-rates.ts';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
 
 /** The figures of the peers cover about this many of their successes. */
 export const WINDOW_PEERS = 16;

@@ -3,36 +3,36 @@
  * identifies one run of a worker's process, and a *session* is the number of one registration.
  */
 
-import type { Command, CommandOf, LocalAttempt, Outcome } from '../../../model/command.js';
-import { parseBootId, parseWorkerId, session } from '../../../model/ids.js';
-import { NODE_SPEC, type Node, type NodeSpec } from '../../../model/node.js';
-import { addCrash } from '../../../model/nodes/crashes.js';
-import { sortedKeys } from '../../../model/options/types.js';
-import type { Json } from '../../../model/task.js';
-import { must } from '../../../model/util/invariant.js';
-import { hasRule } from '../../../model/versions.js';
-import { toVolumeRef } from '../../../model/volume.js';
-import { pickFields } from '../../codec/fields.js';
-import { sameJson, sortedStrings } from '../../codec/json.js';
-import { observeAll, survivesSilence } from '../../queries/services/services.js';
-import { markNodeRemoved } from '../../state/dirty-set.js';
-import { createNodeEntry } from '../../state/entries.js';
-import { rateDueAt } from '../../state/nodes/failure-rates.js';
-import { addLabels, removeLabels } from '../../state/nodes/label-index.js';
-import { recountHandlers } from '../../state/nodes/placement.js';
-import { linkServices } from '../../state/services/reserved-room.js';
-import { nodeBytes } from '../../state/sizes.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { checkNodeSpace } from '../../state/usage.js';
-import { onWorkerRegistered } from '../services/instance-workers.js';
-import { beginProbation } from '../services/probation.js';
-import { requestStop } from '../tasks/attempts.js';
-import { abandonAttempt, cancel } from '../tasks/finish.js';
-import { type LossCause, loseTasks } from '../tasks/quarantine.js';
-import { applyDeclaredVolumes } from '../volumes/worker-copies.js';
-import { markChanged } from './changes.js';
-import { advanceRates, removeRates } from './circuit-breaker.js';
-import { admitWorker, ownsNode, releaseName } from './owners.js';
+import type { Command, CommandOf, LocalAttempt, Outcome } from '../../../model/command.ts';
+import { parseBootId, parseWorkerId, session } from '../../../model/ids.ts';
+import { NODE_SPEC, type Node, type NodeSpec } from '../../../model/node.ts';
+import { addCrash } from '../../../model/nodes/crashes.ts';
+import { sortedKeys } from '../../../model/options/types.ts';
+import type { Json } from '../../../model/task.ts';
+import { must } from '../../../model/util/invariant.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { toVolumeRef } from '../../../model/volume.ts';
+import { pickFields } from '../../codec/fields.ts';
+import { sameJson, sortedStrings } from '../../codec/json.ts';
+import { observeAll, survivesSilence } from '../../queries/services/services.ts';
+import { markNodeRemoved } from '../../state/dirty-set.ts';
+import { createNodeEntry } from '../../state/entries.ts';
+import { rateDueAt } from '../../state/nodes/failure-rates.ts';
+import { addLabels, removeLabels } from '../../state/nodes/label-index.ts';
+import { recountHandlers } from '../../state/nodes/placement.ts';
+import { linkServices } from '../../state/services/reserved-room.ts';
+import { nodeBytes } from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { checkNodeSpace } from '../../state/usage.ts';
+import { onWorkerRegistered } from '../services/instance-workers.ts';
+import { beginProbation } from '../services/probation.ts';
+import { requestStop } from '../tasks/attempts.ts';
+import { abandonAttempt, cancel } from '../tasks/finish.ts';
+import { type LossCause, loseTasks } from '../tasks/quarantine.ts';
+import { applyDeclaredVolumes } from '../volumes/worker-copies.ts';
+import { markChanged } from './changes.ts';
+import { advanceRates, removeRates } from './circuit-breaker.ts';
+import { admitWorker, ownsNode, releaseName } from './owners.ts';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 

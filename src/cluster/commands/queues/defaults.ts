@@ -12,12 +12,12 @@ import {
   QUEUE_SETTINGS,
   type QueueDefaults,
   schedulingQueueOf,
-} from '../../../model/queue.js';
-import { type FullSpec, type Json, TASK_OPTIONS } from '../../../model/task.js';
-import { type OptionChanges, withOptions } from '../../../model/tasks/spec.js';
-import { sameJson } from '../../codec/json.js';
-import type { Queues } from '../../state/entries.js';
-import { getQueueSettings } from '../../state/queues/table.js';
+} from '../../../model/queue.ts';
+import { type FullSpec, type Json, TASK_OPTIONS } from '../../../model/task.ts';
+import { type OptionChanges, withOptions } from '../../../model/tasks/spec.ts';
+import { sameJson } from '../../codec/json.ts';
+import type { Queues } from '../../state/entries.ts';
+import { getQueueSettings } from '../../state/queues/table.ts';
 
 const ALL_OPTIONS_MASK = ~0;
 

@@ -5,12 +5,12 @@
  * in every task.
  */
 
-import type { HistoryEntry } from '../../../model/steps/history.js';
-import type { Attempt } from '../../../model/task.js';
-import { isFailure, type TryOutcome } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { headerOf, readEntry } from '../../state/steps/records.js';
+import type { HistoryEntry } from '../../../model/steps/history.ts';
+import type { Attempt } from '../../../model/task.ts';
+import { isFailure, type TryOutcome } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { headerOf, readEntry } from '../../state/steps/records.ts';
 
 function count({ events }: ApplyContext, task: TaskEntry, outcome: TryOutcome): void {
   if (isJob(task.options))

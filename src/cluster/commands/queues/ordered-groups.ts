@@ -7,15 +7,15 @@
  * A task's place in its group is its `groupSeq`. Lower numbers run first.
  */
 
-import type { Outcome } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import { type Halt, queueOf } from '../../../model/queue.js';
-import { groupSeqOf, type Task } from '../../../model/task.js';
-import { dependencyId } from '../../../model/workflow.js';
-import { findAwaited } from '../../queries/tasks/awaited-tasks.js';
-import { findTask } from '../../queries/views.js';
-import { indexHalt, removeHalt } from '../../state/queues/ordered-groups.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
+import type { Outcome } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { type Halt, queueOf } from '../../../model/queue.ts';
+import { groupSeqOf, type Task } from '../../../model/task.ts';
+import { dependencyId } from '../../../model/workflow.ts';
+import { findAwaited } from '../../queries/tasks/awaited-tasks.ts';
+import { findTask } from '../../queries/views.ts';
+import { indexHalt, removeHalt } from '../../state/queues/ordered-groups.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
 
 /** The dependencies and workflows without which the task cannot be retried. A halt keeps them. */
 function listNeededForRetry(tasks: ClusterState['tasks'], task: Task): TaskId[] {

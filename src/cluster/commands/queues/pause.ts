@@ -1,14 +1,14 @@
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { MAX_PAUSED_GROUPS } from '../../../model/queue.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry } from '../../state/entries.js';
-import { getOrCreateGroup, holdGroup, markGroup } from '../../state/queues/groups.js';
-import { ALL_SERVICES, ALL_TASKS } from '../../state/queues/paused.js';
-import { checkQueueCount, getOrCreateQueue, markQueue } from '../../state/queues/table.js';
-import { setGroupPause } from '../../state/queues/waiting-tasks.js';
-import { groupBytes, QUEUE_BYTES } from '../../state/sizes.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { checkSpace } from '../../state/usage.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { MAX_PAUSED_GROUPS } from '../../../model/queue.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { GroupEntry } from '../../state/entries.ts';
+import { getOrCreateGroup, holdGroup, markGroup } from '../../state/queues/groups.ts';
+import { ALL_SERVICES, ALL_TASKS } from '../../state/queues/paused.ts';
+import { checkQueueCount, getOrCreateQueue, markQueue } from '../../state/queues/table.ts';
+import { setGroupPause } from '../../state/queues/waiting-tasks.ts';
+import { groupBytes, QUEUE_BYTES } from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { checkSpace } from '../../state/usage.ts';
 
 /** Limited, because one record holds all pauses. */
 export const MAX_PAUSES = 1000;

@@ -1,7 +1,7 @@
 /* The commands that change the settings of a queue, which also apply to the tasks already in it. */
 
-import type { Command, Outcome } from '../../../model/command.js';
-import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
+import type { Command, Outcome } from '../../../model/command.ts';
+import { MAX_GROUP_LIMITS } from '../../../model/options/queue.ts';
 import {
   getGroupLimits,
   getOwnLimits,
@@ -10,16 +10,16 @@ import {
   type QueuePatch,
   type QueueSettings,
   schedulingQueueOf,
-} from '../../../model/queue.js';
-import { convertBucket } from '../../../model/queues/rate-limit.js';
-import { addUpdates, omitUpdates } from '../../../model/queues/updated-settings.js';
-import { groupSeqOf, type Task } from '../../../model/task.js';
-import { hasRule } from '../../../model/versions.js';
-import { fromTemplate } from '../../../model/workflow.js';
-import { hasDefaults, sameFields } from '../../codec/fields.js';
-import type { QueueEntry } from '../../state/entries.js';
-import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../../state/queues/groups.js';
-import { removeHalt } from '../../state/queues/ordered-groups.js';
+} from '../../../model/queue.ts';
+import { convertBucket } from '../../../model/queues/rate-limit.ts';
+import { addUpdates, omitUpdates } from '../../../model/queues/updated-settings.ts';
+import { groupSeqOf, type Task } from '../../../model/task.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { fromTemplate } from '../../../model/workflow.ts';
+import { hasDefaults, sameFields } from '../../codec/fields.ts';
+import type { QueueEntry } from '../../state/entries.ts';
+import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../../state/queues/groups.ts';
+import { removeHalt } from '../../state/queues/ordered-groups.ts';
 import {
   checkQueueCount,
   getOrCreateQueue,
@@ -27,13 +27,13 @@ import {
   getQueueUpdates,
   linkLimiter,
   markQueue,
-} from '../../state/queues/table.js';
-import { dequeue, enqueue } from '../../state/queues/waiting-tasks.js';
-import { groupLimitsBytes, QUEUE_BYTES } from '../../state/sizes.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { type CheckContext, checkSpace } from '../../state/usage.js';
-import { isHeld } from '../../state/workflows/graph-node.js';
-import { checkLimiter, type PlannedLimiters } from './shared-limits.js';
+} from '../../state/queues/table.ts';
+import { dequeue, enqueue } from '../../state/queues/waiting-tasks.ts';
+import { groupLimitsBytes, QUEUE_BYTES } from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { type CheckContext, checkSpace } from '../../state/usage.ts';
+import { isHeld } from '../../state/workflows/graph-node.ts';
+import { checkLimiter, type PlannedLimiters } from './shared-limits.ts';
 
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 

@@ -3,10 +3,10 @@
  * because two calls that race could otherwise build a chain that neither of them sees.
  */
 
-import type { LimiterProblem, Rejection } from '../../../model/command.js';
-import { QUEUE_SETTINGS } from '../../../model/queue.js';
-import { getQueueSettings } from '../../state/queues/table.js';
-import type { ClusterState } from '../../state/state.js';
+import type { LimiterProblem, Rejection } from '../../../model/command.ts';
+import { QUEUE_SETTINGS } from '../../../model/queue.ts';
+import { getQueueSettings } from '../../state/queues/table.ts';
+import type { ClusterState } from '../../state/state.ts';
 
 /**
  * The `limitedBy` that each queue of a file will have. A file is judged by its result, so the order

@@ -4,9 +4,9 @@
  * say nothing about its health, so they do not count while the run in their way looks healthy.
  */
 
-import type { Schedule } from '../../../model/schedule.js';
-import { hasRule } from '../../../model/versions.js';
-import type { ClusterState } from '../../state/state.js';
+import type { Schedule } from '../../../model/schedule.ts';
+import { hasRule } from '../../../model/versions.ts';
+import type { ClusterState } from '../../state/state.ts';
 
 /** A run of any kind may take this long before the times that it overlaps count against it. */
 const GRACE_MS = 30_000;

@@ -16,9 +16,9 @@
  *   itself.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { toClusterTime, toWallTime } from '../../../model/dates.js';
-import { type ScheduleId, type TaskId, taskId } from '../../../model/ids.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { toClusterTime, toWallTime } from '../../../model/dates.ts';
+import { type ScheduleId, type TaskId, taskId } from '../../../model/ids.ts';
 import {
   getWaitingRun,
   isInMissedPeriod,
@@ -30,18 +30,18 @@ import {
   type SkipReason,
   toTriggerTime,
   usesClusterTime,
-} from '../../../model/schedule.js';
-import type { FullSpec, Task, TaskSpec } from '../../../model/task.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { getEventQueues } from '../../state/events/recorder.js';
-import { appendOutcome } from '../../state/schedules.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { findFinished } from '../../state/tasks/finished.js';
-import { scopedKey } from '../../state/tasks/unique-keys.js';
-import { checkRunSpace } from '../../state/usage.js';
-import { cancel } from '../tasks/finish.js';
-import { submit } from '../tasks/submit.js';
-import { hasHealthyRun } from './healthy-runs.js';
+} from '../../../model/schedule.ts';
+import type { FullSpec, Task, TaskSpec } from '../../../model/task.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { getEventQueues } from '../../state/events/recorder.ts';
+import { appendOutcome } from '../../state/schedules.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { findFinished } from '../../state/tasks/finished.ts';
+import { scopedKey } from '../../state/tasks/unique-keys.ts';
+import { checkRunSpace } from '../../state/usage.ts';
+import { cancel } from '../tasks/finish.ts';
+import { submit } from '../tasks/submit.ts';
+import { hasHealthyRun } from './healthy-runs.ts';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;

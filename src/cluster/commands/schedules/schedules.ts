@@ -1,23 +1,23 @@
 /* The commands that store, pause and remove schedules. runs.ts submits their tasks. */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { toClusterTime, toWallTime } from '../../../model/dates.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { toClusterTime, toWallTime } from '../../../model/dates.ts';
 import {
   completeSchedule,
   NEW_SCHEDULE,
   type Schedule,
   type ScheduleSpec,
   toTriggerTime,
-} from '../../../model/schedule.js';
-import { sameJson } from '../../codec/json.js';
-import { findPendingSchedule } from '../../queries/deployments/deployments.js';
-import { getEventQueues } from '../../state/events/recorder.js';
-import { scheduleBytes } from '../../state/sizes.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { type CheckContext, checkSpace } from '../../state/usage.js';
-import { sameInput, sameSpec } from '../tasks/spec.js';
-import { checkScheduledDependencies } from '../workflows/check-submit.js';
-import { catchesUpSerially, changed, notFound, skip } from './runs.js';
+} from '../../../model/schedule.ts';
+import { sameJson } from '../../codec/json.ts';
+import { findPendingSchedule } from '../../queries/deployments/deployments.ts';
+import { getEventQueues } from '../../state/events/recorder.ts';
+import { scheduleBytes } from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { type CheckContext, checkSpace } from '../../state/usage.ts';
+import { sameInput, sameSpec } from '../tasks/spec.ts';
+import { checkScheduledDependencies } from '../workflows/check-submit.ts';
+import { catchesUpSerially, changed, notFound, skip } from './runs.ts';
 
 type Upsert = CommandOf<'upsertSchedule'>;
 

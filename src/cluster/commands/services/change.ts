@@ -1,20 +1,20 @@
 /* The commands that change an existing service without a new definition. */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { listSecretIds } from '../../../model/secret.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { listSecretIds } from '../../../model/secret.ts';
 import {
   getMaxReplicas,
   getVersion,
   type Service,
   type ServiceVersion,
-} from '../../../model/service.js';
-import { shell } from '../../../model/text/shell.js';
-import { volumesOf } from '../../../model/volume.js';
-import { getServingPins, pinSecrets } from '../../queries/services/secrets.js';
-import { isSame, runsTheSame } from '../../queries/services/services.js';
-import type { ApplyContext } from '../../state/state.js';
-import { asRollback, putService, restoreVersion, settleRollback } from './rollouts.js';
-import { checkSecrets } from './secrets.js';
+} from '../../../model/service.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { volumesOf } from '../../../model/volume.ts';
+import { getServingPins, pinSecrets } from '../../queries/services/secrets.ts';
+import { isSame, runsTheSame } from '../../queries/services/services.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { asRollback, putService, restoreVersion, settleRollback } from './rollouts.ts';
+import { checkSecrets } from './secrets.ts';
 import {
   addVersion,
   checkService,
@@ -23,7 +23,7 @@ import {
   getKeptDigest,
   pickSettings,
   withSettings,
-} from './services.js';
+} from './services.ts';
 
 /** How many of its latest restarts and rollbacks a service remembers, to recognize repeats. */
 const MAX_REQUEST_IDS = 8;

@@ -1,15 +1,15 @@
 /**
  * Updates the instance of a service when a worker registers (queries/services/instance-workers.ts).
  */
-import type { Instance, Service } from '../../../model/service.js';
-import { awaitsWorker } from '../../queries/services/awaited-workers.js';
+import type { Instance, Service } from '../../../model/service.ts';
+import { awaitsWorker } from '../../queries/services/awaited-workers.ts';
 import {
   findInstanceOf,
   listOfferedHandlers,
   listWorkersOf,
-} from '../../queries/services/instance-workers.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { withProgress } from './instances.js';
+} from '../../queries/services/instance-workers.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { withProgress } from './instances.ts';
 
 export function onWorkerRegistered(
   state: ClusterState,

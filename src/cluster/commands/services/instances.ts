@@ -5,7 +5,7 @@
  * outlives its task, so that the leader can replace the instance after a backoff.
  */
 
-import type { NodeId } from '../../../model/ids.js';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   type FailureCause,
   findSingleWriterMount,
@@ -17,14 +17,14 @@ import {
   isSingleWriter,
   type Preflight,
   type Service,
-} from '../../../model/service.js';
-import { IMAGE_PIN_PATTERN, toDigest, withImage } from '../../../model/services/local-images.js';
-import type { Task } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { isLateCrash } from '../../queries/deployments/deployments.js';
-import { isExempt, wasStable } from '../../queries/services/services.js';
-import type { ApplyContext } from '../../state/state.js';
-import { failRollout, passMigration, withVersion } from './rollouts.js';
+} from '../../../model/service.ts';
+import { IMAGE_PIN_PATTERN, toDigest, withImage } from '../../../model/services/local-images.ts';
+import type { Task } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { isLateCrash } from '../../queries/deployments/deployments.ts';
+import { isExempt, wasStable } from '../../queries/services/services.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { failRollout, passMigration, withVersion } from './rollouts.ts';
 
 /** A service keeps this many failures. `reconcileService` deletes the tasks of older failures. */
 export const MAX_FAILURES = 10;

@@ -1,15 +1,15 @@
-import type { TaskId } from '../../../model/ids.js';
+import type { TaskId } from '../../../model/ids.ts';
 import {
   getVersion,
   type Preflight,
   type Service,
   toPreflightSpec,
-} from '../../../model/service.js';
-import { findPreflightChange } from '../../queries/services/rollout-gates.js';
-import type { ApplyContext } from '../../state/state.js';
-import { addTask } from '../tasks/create.js';
-import { cancel } from '../tasks/finish.js';
-import { putService } from './rollouts.js';
+} from '../../../model/service.ts';
+import { findPreflightChange } from '../../queries/services/rollout-gates.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { addTask } from '../tasks/create.ts';
+import { cancel } from '../tasks/finish.ts';
+import { putService } from './rollouts.ts';
 
 /**
  * Starts the preflights that the desired version needs, and ends the others. A preflight checks

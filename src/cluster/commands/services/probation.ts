@@ -45,8 +45,8 @@
  *   get an old worker marked as degraded, and its tasks get additional attempts.
  */
 
-import { queueOf } from '../../../model/queue.js';
-import { findCurrentProbation, getWarmUpMs, type Service } from '../../../model/service.js';
+import { queueOf } from '../../../model/queue.ts';
+import { findCurrentProbation, getWarmUpMs, type Service } from '../../../model/service.ts';
 import {
   getWaitEnd,
   hasKey,
@@ -63,12 +63,12 @@ import {
   withStartOnNew,
   withSuccessOnNew,
   withSuccessOnOld,
-} from '../../../model/services/probation.js';
-import type { HistoryEntry } from '../../../model/steps/history.js';
-import type { AttemptResult } from '../../../model/task.js';
-import { RETRY_AFTER_ERROR } from '../../../model/tasks/attempts.js';
-import { hasRule } from '../../../model/versions.js';
-import { findInstanceOf, listOfferedHandlers } from '../../queries/services/instance-workers.js';
+} from '../../../model/services/probation.ts';
+import type { HistoryEntry } from '../../../model/steps/history.ts';
+import type { AttemptResult } from '../../../model/task.ts';
+import { RETRY_AFTER_ERROR } from '../../../model/tasks/attempts.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { findInstanceOf, listOfferedHandlers } from '../../queries/services/instance-workers.ts';
 import {
   findMismatchOnNew,
   findRolloutWorker,
@@ -77,10 +77,10 @@ import {
   hasOldWorker,
   isRetry,
   type RolloutWorker,
-} from '../../queries/services/probation.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { headerOf, readEntry } from '../../state/steps/records.js';
-import { assignedAt } from '../nodes/peer-comparison.js';
+} from '../../queries/services/probation.ts';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { headerOf, readEntry } from '../../state/steps/records.ts';
+import { assignedAt } from '../nodes/peer-comparison.ts';
 
 /** Bounds the reads with which `apply` looks for a failed step. */
 const MAX_SEARCHED_ENTRIES = 100;

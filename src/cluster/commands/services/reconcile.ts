@@ -9,8 +9,8 @@
  * it to start.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { NodeId, TaskId } from '../../../model/ids.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
 import {
   asRunning,
   findCurrentProbation,
@@ -21,28 +21,28 @@ import {
   type ServiceChange,
   toBeforeRolloutSpec,
   toInstanceSpec,
-} from '../../../model/service.js';
-import { findVerdict } from '../../../model/services/probation.js';
-import { findApplicationMove } from '../../queries/deployments/single-node.js';
-import { findGateAction } from '../../queries/services/rollout-gates.js';
+} from '../../../model/service.ts';
+import { findVerdict } from '../../../model/services/probation.ts';
+import { findApplicationMove } from '../../queries/deployments/single-node.ts';
+import { findGateAction } from '../../queries/services/rollout-gates.ts';
 import {
   hasWorked,
   listServedVersions,
   observe,
   observeAll,
-} from '../../queries/services/services.js';
-import { findAwaitedMember } from '../../queries/services/update-groups.js';
-import { canPlace } from '../../state/nodes/placement.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { findFinished } from '../../state/tasks/finished.js';
-import { hasRoomForInstance } from '../../state/usage.js';
-import { completeIfReady } from '../deployments/advance.js';
-import { setApplicationNode } from '../deployments/single-node.js';
-import { addTask, findFreeId } from '../tasks/create.js';
-import { abandonAttempt, cancel } from '../tasks/finish.js';
-import { deleteTask } from '../tasks/purge.js';
-import { MAX_FAILURES } from './instances.js';
-import { updatePreflights } from './preflights.js';
+} from '../../queries/services/services.ts';
+import { findAwaitedMember } from '../../queries/services/update-groups.ts';
+import { canPlace } from '../../state/nodes/placement.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { findFinished } from '../../state/tasks/finished.ts';
+import { hasRoomForInstance } from '../../state/usage.ts';
+import { completeIfReady } from '../deployments/advance.ts';
+import { setApplicationNode } from '../deployments/single-node.ts';
+import { addTask, findFreeId } from '../tasks/create.ts';
+import { abandonAttempt, cancel } from '../tasks/finish.ts';
+import { deleteTask } from '../tasks/purge.ts';
+import { MAX_FAILURES } from './instances.ts';
+import { updatePreflights } from './preflights.ts';
 import {
   completeRollout,
   failRollout,
@@ -50,8 +50,8 @@ import {
   putWithPlaces,
   releaseVersion,
   withAwaitedTask,
-} from './rollouts.js';
-import { dropUnusedValues } from './secrets.js';
+} from './rollouts.ts';
+import { dropUnusedValues } from './secrets.ts';
 
 /**
  * Applies a change that the service controller has planned. If the service has changed since the

@@ -35,7 +35,7 @@
  * Reasons: docs/decisions/services.md#instances-are-tasks.
  */
 
-import type { NodeId, TaskId } from '../../../model/ids.js';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
 import {
   findFallback,
   getMaxReplicas,
@@ -47,15 +47,15 @@ import {
   type RolloutFailure,
   type Service,
   type ServiceVersion,
-} from '../../../model/service.js';
-import type { RolloutGate } from '../../../model/services/rollout-gate.js';
-import { must } from '../../../model/util/invariant.js';
-import { hasRule } from '../../../model/versions.js';
-import { followReferences } from '../../queries/services/addresses.js';
-import { listPreviousHandlers } from '../../queries/services/awaited-workers.js';
-import { isInOutage } from '../../queries/services/outages.js';
-import { findPlaces } from '../../queries/services/replica-places.js';
-import { withRouteClaims } from '../../queries/services/routes.js';
+} from '../../../model/service.ts';
+import type { RolloutGate } from '../../../model/services/rollout-gate.ts';
+import { must } from '../../../model/util/invariant.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { followReferences } from '../../queries/services/addresses.ts';
+import { listPreviousHandlers } from '../../queries/services/awaited-workers.ts';
+import { isInOutage } from '../../queries/services/outages.ts';
+import { findPlaces } from '../../queries/services/replica-places.ts';
+import { withRouteClaims } from '../../queries/services/routes.ts';
 import {
   hasWorked,
   isExempt,
@@ -64,10 +64,10 @@ import {
   type ObservedInstance,
   observeAll,
   runsTheSame,
-} from '../../queries/services/services.js';
-import { updateKeptRoom } from '../../state/services/reserved-room.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { onServiceChanged } from './probation.js';
+} from '../../queries/services/services.ts';
+import { updateKeptRoom } from '../../state/services/reserved-room.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { onServiceChanged } from './probation.ts';
 
 /**
  * Stores a change of a service, and records an event. With `isQuiet`, there is an event only if the

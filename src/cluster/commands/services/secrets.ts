@@ -5,18 +5,18 @@
  * its previous value, and the pinned values that may still be used.
  */
 
-import type { CommandOf, Outcome, Rejection } from '../../../model/command.js';
-import { findValue, type Secret, toSecretId, toSecretOwner } from '../../../model/secret.js';
-import type { Service } from '../../../model/service.js';
+import type { CommandOf, Outcome, Rejection } from '../../../model/command.ts';
+import { findValue, type Secret, toSecretId, toSecretOwner } from '../../../model/secret.ts';
+import type { Service } from '../../../model/service.ts';
 import {
   findSecretUsers,
   listLostPins,
   listPinningVersions,
   listServicesOf,
-} from '../../queries/services/secrets.js';
-import { secretBytes } from '../../state/services/secrets.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { putService } from './rollouts.js';
+} from '../../queries/services/secrets.ts';
+import { secretBytes } from '../../state/services/secrets.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { putService } from './rollouts.ts';
 
 /*
  * Secrets have limits of their own, so that a rotation works beside a backlog that fills the state.

@@ -11,7 +11,7 @@
  * - Otherwise the twin becomes or stays the desired version, and gets the new settings.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
 import {
   getVersion,
   MAX_SERVICES,
@@ -20,23 +20,23 @@ import {
   type ServiceVersion,
   stopsFirst,
   toInstanceSpec,
-} from '../../../model/service.js';
-import { getStateLimit } from '../../../model/settings.js';
-import { findUnresolved } from '../../queries/services/addresses.js';
-import { findBeforeRollout, hasFailedAtGate } from '../../queries/services/rollout-gates.js';
-import { isUpToDate, pinSecrets } from '../../queries/services/secrets.js';
-import { findRollbackTarget, isSame, observeAll } from '../../queries/services/services.js';
-import { serviceBytes } from '../../state/services/services.js';
-import { specBytes } from '../../state/sizes.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { type CheckContext, checkSpace, mayOverdraw } from '../../state/usage.js';
+} from '../../../model/service.ts';
+import { getStateLimit } from '../../../model/settings.ts';
+import { findUnresolved } from '../../queries/services/addresses.ts';
+import { findBeforeRollout, hasFailedAtGate } from '../../queries/services/rollout-gates.ts';
+import { isUpToDate, pinSecrets } from '../../queries/services/secrets.ts';
+import { findRollbackTarget, isSame, observeAll } from '../../queries/services/services.ts';
+import { serviceBytes } from '../../state/services/services.ts';
+import { specBytes } from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { type CheckContext, checkSpace, mayOverdraw } from '../../state/usage.ts';
 import {
   beginRollout,
   putService,
   settleRollback,
   switchVersion,
   withAwaitedTask,
-} from './rollouts.js';
+} from './rollouts.ts';
 
 type Upsert = CommandOf<'upsertService'>;
 type VersionContents = Omit<ServiceVersion, 'number' | 'createdAt'>;

@@ -11,14 +11,14 @@
  * Rules: docs/guides/managing-tasks.md#dead-letters-retrying-failed-tasks.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
-import type { Task } from '../../../model/task.js';
-import { shell } from '../../../model/text/shell.js';
-import { hasRule } from '../../../model/versions.js';
-import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.js';
-import { findRetryObstacle, isPastDeadline, listReopenedChildren } from './manual-retry.js';
-import { isCancelled } from './waits.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
+import type { Task } from '../../../model/task.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
+import { findRetryObstacle, isPastDeadline, listReopenedChildren } from './manual-retry.ts';
+import { isCancelled } from './waits.ts';
 
 type Retry = 'plain' | 'fresh' | null;
 

@@ -12,16 +12,16 @@
  * children are retried.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { ABORTED_STEPS_FLAG } from '../../../model/steps/history.js';
-import type { HistoryHeader } from '../../../model/steps/stored-history.js';
-import type { Task } from '../../../model/task.js';
-import { formatFirst } from '../../../model/text/counts.js';
-import { shell } from '../../../model/text/shell.js';
-import type { Reader } from '../../queries/workflows/workflows.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { changeHeader, headerOf, putEntry, readEntry } from '../../state/steps/records.js';
-import { deliver } from './waits.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { ABORTED_STEPS_FLAG } from '../../../model/steps/history.ts';
+import type { HistoryHeader } from '../../../model/steps/stored-history.ts';
+import type { Task } from '../../../model/task.ts';
+import { formatFirst } from '../../../model/text/counts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { Reader } from '../../queries/workflows/workflows.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { changeHeader, headerOf, putEntry, readEntry } from '../../state/steps/records.ts';
+import { deliver } from './waits.ts';
 
 /**
  * One noted child is enough to refuse the retry of its parent. More are noted in case that child

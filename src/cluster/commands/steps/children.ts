@@ -3,18 +3,18 @@
  * are the *children*. size-limits.ts says when children may *overdraw* a state that is full.
  */
 
-import type { Outcome, WriteRefusal } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
-import type { FullSpec, TaskLinks, TaskTemplate } from '../../../model/task.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { fromTemplate, workflowOf } from '../../../model/workflow.js';
-import { findAwaited } from '../../queries/tasks/awaited-tasks.js';
-import { isInOrderedGroup } from '../../state/queues/table.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { submit } from '../tasks/submit.js';
-import { findRival } from '../tasks/unique-keys.js';
-import { isOverdraftTooDeep, mayOverdrawForChildren } from './size-limits.js';
+import type { Outcome, WriteRefusal } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
+import type { FullSpec, TaskLinks, TaskTemplate } from '../../../model/task.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { fromTemplate, workflowOf } from '../../../model/workflow.ts';
+import { findAwaited } from '../../queries/tasks/awaited-tasks.ts';
+import { isInOrderedGroup } from '../../state/queues/table.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { submit } from '../tasks/submit.ts';
+import { findRival } from '../tasks/unique-keys.ts';
+import { isOverdraftTooDeep, mayOverdrawForChildren } from './size-limits.ts';
 
 const refused = (error: string): WriteRefusal => ({ verdict: 'childRefused', error });
 

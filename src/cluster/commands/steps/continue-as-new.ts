@@ -3,9 +3,9 @@
  * waits does not grow without end. The task then starts over with a new input.
  */
 
-import type { HistoryHeader, HistoryTables } from '../../../model/steps/stored-history.js';
-import { hasRule } from '../../../model/versions.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import type { HistoryHeader, HistoryTables } from '../../../model/steps/stored-history.ts';
+import { hasRule } from '../../../model/versions.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
 import {
   changeHeader,
   headerOf,
@@ -13,11 +13,11 @@ import {
   readEntry,
   readRow,
   readRowName,
-} from '../../state/steps/records.js';
-import { cancelChildren } from '../tasks/finish.js';
-import { dropHistory } from './manual-retry.js';
-import { keepSignal } from './signals.js';
-import { append, cancelHistory } from './waits.js';
+} from '../../state/steps/records.ts';
+import { cancelChildren } from '../tasks/finish.ts';
+import { dropHistory } from './manual-retry.ts';
+import { keepSignal } from './signals.ts';
+import { append, cancelHistory } from './waits.ts';
 
 type Signal = Required<HistoryTables['signal']>;
 

@@ -3,9 +3,9 @@
  * parent or workflow, or all cancelled tasks. None of these retries may ship the order. Only a retry
  * that names the task continues it.
  */
-import type { Task } from '../../../model/task.js';
-import { shell } from '../../../model/text/shell.js';
-import { hasRule, type Versioned } from '../../../model/versions.js';
+import type { Task } from '../../../model/task.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { hasRule, type Versioned } from '../../../model/versions.ts';
 
 /** Whether a forced cancel has skipped the undos of this finished task. */
 export function wasForced({ status: { history, state } }: Task): boolean {

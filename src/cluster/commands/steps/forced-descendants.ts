@@ -3,12 +3,12 @@
  * itself is cancelled by force, it finishes before its descendants do. Its retry must then search
  * for them.
  */
-import type { Task } from '../../../model/task.js';
-import { hasRule } from '../../../model/versions.js';
-import { findChildren } from '../../queries/steps/history.js';
-import { listMembers, type Reader } from '../../queries/workflows/workflows.js';
-import { describeForcedChild, wasForced } from './forced-cancels.js';
-import { listReopenedChildren } from './manual-retry.js';
+import type { Task } from '../../../model/task.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { findChildren } from '../../queries/steps/history.ts';
+import { listMembers, type Reader } from '../../queries/workflows/workflows.ts';
+import { describeForcedChild, wasForced } from './forced-cancels.ts';
+import { listReopenedChildren } from './manual-retry.ts';
 
 /**
  * Limits the work of one command. If the search misses a descendant, that descendant still does not

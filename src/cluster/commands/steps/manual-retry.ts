@@ -28,29 +28,29 @@
  * with `unlessGivenUp`.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { AbortedStepsChoice, HistoryEntry } from '../../../model/steps/history.js';
-import type { HistoryHeader } from '../../../model/steps/stored-history.js';
-import { awaitsRepair, hasIrreversibleWork, hasUndoBegun } from '../../../model/steps/undo.js';
-import type { Task } from '../../../model/task.js';
-import { shell } from '../../../model/text/shell.js';
-import { getCause, getEnding } from '../../../model/workflow.js';
-import { findChildren } from '../../queries/steps/history.js';
-import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.js';
-import { withCorrection } from '../../state/clock-corrections.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/steps/records.js';
-import { changeTask, findEnded } from '../../state/tasks/change.js';
-import { findRemains } from '../../state/tasks/finished.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { AbortedStepsChoice, HistoryEntry } from '../../../model/steps/history.ts';
+import type { HistoryHeader } from '../../../model/steps/stored-history.ts';
+import { awaitsRepair, hasIrreversibleWork, hasUndoBegun } from '../../../model/steps/undo.ts';
+import type { Task } from '../../../model/task.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { getCause, getEnding } from '../../../model/workflow.ts';
+import { findChildren } from '../../queries/steps/history.ts';
+import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
+import { withCorrection } from '../../state/clock-corrections.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/steps/records.ts';
+import { changeTask, findEnded } from '../../state/tasks/change.ts';
+import { findRemains } from '../../state/tasks/finished.ts';
 import {
   describeAbortedSteps,
   findParent,
   listAbortedSteps,
   withChild,
   withdrawStep,
-} from './aborted-steps.js';
-import { describeForcedChild, needsOwnRetry } from './forced-cancels.js';
-import { deliver, openWait } from './waits.js';
+} from './aborted-steps.ts';
+import { describeForcedChild, needsOwnRetry } from './forced-cancels.ts';
+import { deliver, openWait } from './waits.ts';
 
 interface StoredError extends HistoryEntry {
   readonly index: number;

@@ -16,12 +16,12 @@
  * waits). A batch ends waits before it assigns tasks, so retries go before new tasks.
  */
 
-import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.js';
-import type { OpenWait } from '../../../model/steps/stored-history.js';
-import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.js';
-import { chargeShare } from '../../state/queues/shared-limits.js';
-import { chargeRateLimits, queueOpensAt } from '../../state/queues/table.js';
-import type { ClusterState, TaskEntry } from '../../state/state.js';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.ts';
+import type { OpenWait } from '../../../model/steps/stored-history.ts';
+import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.ts';
+import { chargeShare } from '../../state/queues/shared-limits.ts';
+import { chargeRateLimits, queueOpensAt } from '../../state/queues/table.ts';
+import type { ClusterState, TaskEntry } from '../../state/state.ts';
 
 /**
  * A line is checked at least this often, because `resume` or new settings can open its limit early.

@@ -4,18 +4,18 @@
  * sent and taken, so that waits take them in order.
  */
 
-import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
-import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.js';
-import { type HistoryTables, signalKey } from '../../../model/steps/stored-history.js';
-import { hasUndoBegun } from '../../../model/steps/undo.js';
-import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
-import { hasRule } from '../../../model/versions.js';
-import { findTask } from '../../queries/views.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.js';
-import { fitsHistory, hasRoomForSignal } from './size-limits.js';
-import { readEnding } from './undo.js';
-import { endWait } from './waits.js';
+import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.ts';
+import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.ts';
+import { type HistoryTables, signalKey } from '../../../model/steps/stored-history.ts';
+import { hasUndoBegun } from '../../../model/steps/undo.ts';
+import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { findTask } from '../../queries/views.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.ts';
+import { fitsHistory, hasRoomForSignal } from './size-limits.ts';
+import { readEnding } from './undo.ts';
+import { endWait } from './waits.ts';
 
 /** Passes a signal to the oldest wait for its name, or keeps the signal for a future wait. */
 export function signal(context: ApplyContext, command: CommandOf<'signal'>): Outcome {

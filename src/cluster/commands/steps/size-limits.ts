@@ -25,12 +25,12 @@
  * tenth of the limit.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { getStateLimit } from '../../../model/settings.js';
-import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
-import type { HistoryHeader } from '../../../model/steps/stored-history.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { getStateLimit } from '../../../model/settings.ts';
+import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/steps/history.ts';
+import type { HistoryHeader } from '../../../model/steps/stored-history.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { hasRoomForHistory, mayOverdraw } from '../../state/usage.ts';
 
 /** Once the state exceeds its limit by this share, MAX_OVERDRAFT_DEPTH and WAITS_SHARE apply. */
 const MAX_OVERDRAFT = 0.5;

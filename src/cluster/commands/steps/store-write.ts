@@ -13,28 +13,28 @@ import {
   isWait,
   MAX_ENTRIES,
   MAX_STEPS,
-} from '../../../model/steps/history.js';
-import { measureName } from '../../../model/steps/names.js';
+} from '../../../model/steps/history.ts';
+import { measureName } from '../../../model/steps/names.ts';
 import {
   type EntryRecord,
   HISTORY_RECORD_BYTES,
   type HistoryHeader,
-} from '../../../model/steps/stored-history.js';
-import type { TaskTemplate } from '../../../model/task.js';
-import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
-import { hasRule } from '../../../model/versions.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.js';
-import { countStepTry, isPostponement } from '../queues/failure-rate.js';
-import { judgeStepTry } from '../services/probation.js';
-import { cancel } from '../tasks/finish.js';
-import { applyDelay } from '../tasks/next-attempt.js';
-import { recordSavedWork } from '../tasks/preemption.js';
-import { noteAbortedChild } from './aborted-steps.js';
-import { fitsHistory } from './size-limits.js';
-import { keepChunks, measureStreamGrowth, storeSegments } from './stream.js';
-import { noteIrreversibleWork, noteUndoEntry } from './undo.js';
-import { append, isCancelled, openWait } from './waits.js';
+} from '../../../model/steps/stored-history.ts';
+import type { TaskTemplate } from '../../../model/task.ts';
+import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.ts';
+import { hasRule } from '../../../model/versions.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeHeader, findRow, headerOf, putRow } from '../../state/steps/records.ts';
+import { countStepTry, isPostponement } from '../queues/failure-rate.ts';
+import { judgeStepTry } from '../services/probation.ts';
+import { cancel } from '../tasks/finish.ts';
+import { applyDelay } from '../tasks/next-attempt.ts';
+import { recordSavedWork } from '../tasks/preemption.ts';
+import { noteAbortedChild } from './aborted-steps.ts';
+import { fitsHistory } from './size-limits.ts';
+import { keepChunks, measureStreamGrowth, storeSegments } from './stream.ts';
+import { noteIrreversibleWork, noteUndoEntry } from './undo.ts';
+import { append, isCancelled, openWait } from './waits.ts';
 
 export type Write = HistoryWrite<TaskTemplate>;
 type SentEntry = EntryWrite<TaskTemplate>;

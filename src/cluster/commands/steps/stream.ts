@@ -7,8 +7,8 @@
  * The chunks of the old try are then *obsolete*, and later writes delete them little by little. The
  * row `streamedTry` says where a step's latest try begins, and how large it is.
  */
-import { MAX_EXPANDED_BYTES, MAX_STEPS } from '../../../model/steps/history.js';
-import { HISTORY_RECORD_BYTES } from '../../../model/steps/stored-history.js';
+import { MAX_EXPANDED_BYTES, MAX_STEPS } from '../../../model/steps/history.ts';
+import { HISTORY_RECORD_BYTES } from '../../../model/steps/stored-history.ts';
 import {
   countPositions,
   isReset,
@@ -18,8 +18,8 @@ import {
   type StoredSegment,
   type StreamedTry,
   type StreamHeader,
-} from '../../../model/steps/stream.js';
-import { measureChunks, measureSegments } from '../../../model/steps/stream-size.js';
+} from '../../../model/steps/stream.ts';
+import { measureChunks, measureSegments } from '../../../model/steps/stream-size.ts';
 import {
   createLiveTest,
   getStreamEnd,
@@ -27,8 +27,8 @@ import {
   readMeasuredPart,
   readPart,
   streamOf,
-} from '../../queries/steps/stream.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
+} from '../../queries/steps/stream.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
 import {
   addRowName,
   changeHeader,
@@ -37,7 +37,7 @@ import {
   headerOf,
   putRow,
   rowKey,
-} from '../../state/steps/records.js';
+} from '../../state/steps/records.ts';
 
 /** The last part is stored again as it grows, so a new part begins when it has this size. */
 const FULL_PART_BYTES = 2048;

@@ -5,23 +5,23 @@
  * docs/internals/state.md#the-history-of-a-task.
  */
 
-import type { ReportItem } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
+import type { ReportItem } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
 import {
   describeWaits,
   FOREVER,
   type HistoryWrite,
   type SuspendRequest,
-} from '../../../model/steps/history.js';
-import type { AttemptResult } from '../../../model/task.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { changeHeader, headerOf } from '../../state/steps/records.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { markInProgress } from '../tasks/attempts.js';
-import { endAttempt } from '../tasks/finish.js';
-import { continueAsNew } from './continue-as-new.js';
-import { isRepeat, measureGrowth, type Write } from './store-write.js';
-import { deliver, endWait } from './waits.js';
+} from '../../../model/steps/history.ts';
+import type { AttemptResult } from '../../../model/task.ts';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { changeHeader, headerOf } from '../../state/steps/records.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { markInProgress } from '../tasks/attempts.ts';
+import { endAttempt } from '../tasks/finish.ts';
+import { continueAsNew } from './continue-as-new.ts';
+import { isRepeat, measureGrowth, type Write } from './store-write.ts';
+import { deliver, endWait } from './waits.ts';
 
 /**
  * Ends the current attempt at no cost. The task is due again when its history is longer than

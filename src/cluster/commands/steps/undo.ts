@@ -22,15 +22,15 @@
  * Rules: docs/guides/sagas.md. Reasons: docs/decisions/tasks.md#steps.
  */
 
-import { UNDO_FAILED, UNDO_REASON } from '../../../model/steps/undo.js';
-import type { AttemptResult, FinishedState, Task } from '../../../model/task.js';
-import { invariant } from '../../../model/util/invariant.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeHeader, headerOf, putRow, readEntry } from '../../state/steps/records.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { markInProgress } from '../tasks/attempts.js';
-import { requeue } from '../tasks/create.js';
-import { append } from './waits.js';
+import { UNDO_FAILED, UNDO_REASON } from '../../../model/steps/undo.ts';
+import type { AttemptResult, FinishedState, Task } from '../../../model/task.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeHeader, headerOf, putRow, readEntry } from '../../state/steps/records.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { markInProgress } from '../tasks/attempts.ts';
+import { requeue } from '../tasks/create.ts';
+import { append } from './waits.ts';
 
 interface Ending extends Pick<AttemptResult, 'error' | 'errors' | 'nonRetryable'> {
   readonly state: FinishedState;

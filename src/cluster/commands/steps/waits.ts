@@ -6,29 +6,29 @@
  * docs/internals/state.md#the-history-of-a-task.
  */
 
-import type { TaskId } from '../../../model/ids.js';
+import type { TaskId } from '../../../model/ids.ts';
 import {
   FOREVER,
   HELD_NOTE,
   type HistoryEntry,
   MAX_ENTRY_ERROR_CHARS,
   type WaitKind,
-} from '../../../model/steps/history.js';
-import { measureName } from '../../../model/steps/names.js';
+} from '../../../model/steps/history.ts';
+import { measureName } from '../../../model/steps/names.ts';
 import {
   type EntryRecord,
   type HistoryTables,
   type OpenWait,
   signalKey,
-} from '../../../model/steps/stored-history.js';
-import type { Task } from '../../../model/task.js';
-import type { SerializedValue } from '../../../model/tasks/payload.js';
-import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.js';
-import { getCause } from '../../../model/workflow.js';
-import { nextWaitEndsAt } from '../../queries/steps/due-waits.js';
-import { updateRetrying } from '../../state/queues/retrying.js';
-import { dequeue } from '../../state/queues/waiting-tasks.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
+} from '../../../model/steps/stored-history.ts';
+import type { Task } from '../../../model/task.ts';
+import type { SerializedValue } from '../../../model/tasks/payload.ts';
+import { compressedBytes, plainBytes } from '../../../model/tasks/payload-size.ts';
+import { getCause } from '../../../model/workflow.ts';
+import { nextWaitEndsAt } from '../../queries/steps/due-waits.ts';
+import { updateRetrying } from '../../state/queues/retrying.ts';
+import { dequeue } from '../../state/queues/waiting-tasks.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
 import {
   changeHeader,
   findRow,
@@ -36,12 +36,12 @@ import {
   putEntry,
   putRow,
   readEntry,
-} from '../../state/steps/records.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { findRemains } from '../../state/tasks/finished.js';
-import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.js';
-import { doBoundedWork } from '../bounded-work.js';
-import { admitRetry, findClosedLimit } from './rate-limits.js';
+} from '../../state/steps/records.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { findRemains } from '../../state/tasks/finished.ts';
+import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.ts';
+import { doBoundedWork } from '../bounded-work.ts';
+import { admitRetry, findClosedLimit } from './rate-limits.ts';
 
 type End = Pick<HistoryEntry, 'payload' | 'code' | 'error'>;
 

@@ -18,17 +18,17 @@
  * sends the write again. See docs/internals/state.md#the-history-of-a-task.
  */
 
-import type { WriteRefusal } from '../../../model/command.js';
-import { HISTORY_LIMITS, isWait } from '../../../model/steps/history.js';
-import { getOpenPreemption } from '../../../model/tasks/attempts.js';
-import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
-import { headerOf } from '../../state/steps/records.js';
-import { markInProgress } from '../tasks/attempts.js';
-import { abandonAttempt, endAttempt } from '../tasks/finish.js';
-import { beginsOnceStep, PREEMPTED } from '../tasks/preemption.js';
-import { submitChildren } from './children.js';
-import { hasRoomForWaits, mayBegin, mayWrite } from './size-limits.js';
-import { isRepeat, measureGrowth, storeWrite, type Write } from './store-write.js';
+import type { WriteRefusal } from '../../../model/command.ts';
+import { HISTORY_LIMITS, isWait } from '../../../model/steps/history.ts';
+import { getOpenPreemption } from '../../../model/tasks/attempts.ts';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { headerOf } from '../../state/steps/records.ts';
+import { markInProgress } from '../tasks/attempts.ts';
+import { abandonAttempt, endAttempt } from '../tasks/finish.ts';
+import { beginsOnceStep, PREEMPTED } from '../tasks/preemption.ts';
+import { submitChildren } from './children.ts';
+import { hasRoomForWaits, mayBegin, mayWrite } from './size-limits.ts';
+import { isRepeat, measureGrowth, storeWrite, type Write } from './store-write.ts';
 
 /** How long a task waits before it tries again, if the state had no room for its write. */
 const NO_ROOM_DELAY_MS = 5000;

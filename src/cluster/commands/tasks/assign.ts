@@ -8,26 +8,26 @@
  * sent to a node without a free slot, and waits there.
  */
 
-import type { AssignedPair, Outcome } from '../../../model/command.js';
-import { type Epoch, epoch } from '../../../model/ids.js';
-import { type Attempt, NEW_ATTEMPT } from '../../../model/task.js';
-import { hasHistory, MAX_RETAINED_ATTEMPTS } from '../../../model/tasks/attempts.js';
-import { addTo } from '../../../model/util/multimap.js';
-import { excludesNode } from '../../queries/nodes/avoidance.js';
-import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../../queries/tasks/prefetch.js';
-import { addUsage, canColocate, canPlace } from '../../state/nodes/placement.js';
-import { chargeShare } from '../../state/queues/shared-limits.js';
-import { findStartBlocker } from '../../state/queues/start-blockers.js';
-import { addQueueUsage, chargeRateLimits } from '../../state/queues/table.js';
-import { dequeue, waitsSinceMs } from '../../state/queues/waiting-tasks.js';
-import { updateKeptRoom } from '../../state/services/reserved-room.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { isOverdue } from '../../state/tasks/deadlines.js';
-import { settleLinkedTasks } from '../../state/tasks/unique-keys.js';
-import { recordStart } from '../nodes/circuit-breaker.js';
-import { judgeStart } from '../services/probation.js';
-import { endPrefetch, markInProgress } from './attempts.js';
+import type { AssignedPair, Outcome } from '../../../model/command.ts';
+import { type Epoch, epoch } from '../../../model/ids.ts';
+import { type Attempt, NEW_ATTEMPT } from '../../../model/task.ts';
+import { hasHistory, MAX_RETAINED_ATTEMPTS } from '../../../model/tasks/attempts.ts';
+import { addTo } from '../../../model/util/multimap.ts';
+import { excludesNode } from '../../queries/nodes/avoidance.ts';
+import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../../queries/tasks/prefetch.ts';
+import { addUsage, canColocate, canPlace } from '../../state/nodes/placement.ts';
+import { chargeShare } from '../../state/queues/shared-limits.ts';
+import { findStartBlocker } from '../../state/queues/start-blockers.ts';
+import { addQueueUsage, chargeRateLimits } from '../../state/queues/table.ts';
+import { dequeue, waitsSinceMs } from '../../state/queues/waiting-tasks.ts';
+import { updateKeptRoom } from '../../state/services/reserved-room.ts';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { isOverdue } from '../../state/tasks/deadlines.ts';
+import { settleLinkedTasks } from '../../state/tasks/unique-keys.ts';
+import { recordStart } from '../nodes/circuit-breaker.ts';
+import { judgeStart } from '../services/probation.ts';
+import { endPrefetch, markInProgress } from './attempts.ts';
 
 /**
  * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch

@@ -7,9 +7,9 @@
  * node, and is `waiting` there for a slot.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { NodeId } from '../../../model/ids.js';
-import { hasUndoBegun } from '../../../model/steps/undo.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { hasUndoBegun } from '../../../model/steps/undo.ts';
 import {
   type Attempt,
   type AttemptOutcome,
@@ -17,20 +17,20 @@ import {
   FIRST_PLACE,
   NO_RESULT,
   type TaskStatus,
-} from '../../../model/task.js';
-import { getStopCause, type StopCause } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { HANDED_BACK } from '../../../model/tasks/prefetch.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { deleteFrom } from '../../../model/util/multimap.js';
-import { describeWork } from '../../state/nodes/failure-rates.js';
-import { addUsage } from '../../state/nodes/placement.js';
-import { addQueueUsage } from '../../state/queues/table.js';
-import { updateKeptRoom } from '../../state/services/reserved-room.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { checkSpace, mayOverdraw } from '../../state/usage.js';
-import { countAttempt } from '../queues/failure-rate.js';
+} from '../../../model/task.ts';
+import { getStopCause, type StopCause } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { HANDED_BACK } from '../../../model/tasks/prefetch.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { deleteFrom } from '../../../model/util/multimap.ts';
+import { describeWork } from '../../state/nodes/failure-rates.ts';
+import { addUsage } from '../../state/nodes/placement.ts';
+import { addQueueUsage } from '../../state/queues/table.ts';
+import { updateKeptRoom } from '../../state/services/reserved-room.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { checkSpace, mayOverdraw } from '../../state/usage.ts';
+import { countAttempt } from '../queues/failure-rate.ts';
 
 const hasSpaceFor = (state: ClusterState, bytes: number): boolean =>
   checkSpace(state, bytes) === null;

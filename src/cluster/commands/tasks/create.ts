@@ -1,23 +1,23 @@
 /* Creates tasks, and puts pending tasks into their queues. */
 
-import type { TaskId } from '../../../model/ids.js';
+import type { TaskId } from '../../../model/ids.ts';
 import {
   type FullSpec,
   NEW_STATUS,
   type Submission,
   type TaskState,
   type TaskStatus,
-} from '../../../model/task.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { createTask, withOptions } from '../../../model/tasks/spec.js';
-import { withCorrection } from '../../state/clock-corrections.js';
-import { dueAt } from '../../state/queues/waiting-tasks.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { changeLinks, createEntry, findEnded } from '../../state/tasks/change.js';
-import { findSlot } from '../../state/tasks/finished.js';
-import { storeInput } from '../../state/tasks/payloads.js';
-import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.js';
-import { hasMaxParallel } from '../../state/workflows/graph-node.js';
+} from '../../../model/task.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { createTask, withOptions } from '../../../model/tasks/spec.ts';
+import { withCorrection } from '../../state/clock-corrections.ts';
+import { dueAt } from '../../state/queues/waiting-tasks.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { changeLinks, createEntry, findEnded } from '../../state/tasks/change.ts';
+import { findSlot } from '../../state/tasks/finished.ts';
+import { storeInput } from '../../state/tasks/payloads.ts';
+import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.ts';
+import { hasMaxParallel } from '../../state/workflows/graph-node.ts';
 
 /** What a new task inherits from the task that it replaces, or a retried task from its last run. */
 export interface CarriedOver {

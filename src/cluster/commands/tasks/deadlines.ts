@@ -1,13 +1,13 @@
-import type { Deadline } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { isMet, needsSuccess } from '../../../model/workflow.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeLinks } from '../../state/tasks/change.js';
-import { nextDeadline } from '../../state/tasks/deadlines.js';
-import { doBoundedWork } from '../bounded-work.js';
-import { lastAttempt, requestStop, withReason } from './attempts.js';
-import { finishTask, runsOnAfterCancel, stopThroughHistory } from './finish.js';
+import type { Deadline } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { isMet, needsSuccess } from '../../../model/workflow.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeLinks } from '../../state/tasks/change.ts';
+import { nextDeadline } from '../../state/tasks/deadlines.ts';
+import { doBoundedWork } from '../bounded-work.ts';
+import { lastAttempt, requestStop, withReason } from './attempts.ts';
+import { finishTask, runsOnAfterCancel, stopThroughHistory } from './finish.ts';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;

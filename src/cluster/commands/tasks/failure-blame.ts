@@ -16,22 +16,22 @@
  * Rules: docs/guides/attempts.md and src/model/services/probation.ts.
  */
 
-import { variantOf } from '../../../model/node.js';
-import { STEP_MOVED } from '../../../model/services/probation.js';
-import type { AttemptResult } from '../../../model/task.js';
-import { withStatus } from '../../../model/tasks/spec.js';
-import { unreachable } from '../../../model/util/invariant.js';
-import { hasUntriedNode } from '../../queries/nodes/avoidance.js';
+import { variantOf } from '../../../model/node.ts';
+import { STEP_MOVED } from '../../../model/services/probation.ts';
+import type { AttemptResult } from '../../../model/task.ts';
+import { withStatus } from '../../../model/tasks/spec.ts';
+import { unreachable } from '../../../model/util/invariant.ts';
+import { hasUntriedNode } from '../../queries/nodes/avoidance.ts';
 import {
   awaitsNewVersion,
   fallsBackToOld,
   findRollingService,
   isUnprovenFor,
-} from '../../queries/services/probation.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { recordFailure } from '../nodes/circuit-breaker.js';
-import { type FailedRun, isStepMismatch, judgeFailedRun } from '../services/probation.js';
+} from '../../queries/services/probation.ts';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { recordFailure } from '../nodes/circuit-breaker.ts';
+import { type FailedRun, isStepMismatch, judgeFailedRun } from '../services/probation.ts';
 
 /** How many times nodes may reject a task without that counting as an attempt. */
 const MAX_REJECTIONS = 8;

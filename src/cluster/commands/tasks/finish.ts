@@ -15,10 +15,10 @@
  * Reasons: docs/decisions/tasks.md#attempts.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { NodeId, TaskId } from '../../../model/ids.js';
-import { FOREVER } from '../../../model/steps/history.js';
-import { getUndoState, hasUndoBegun, needsUndo } from '../../../model/steps/undo.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import { FOREVER } from '../../../model/steps/history.ts';
+import { getUndoState, hasUndoBegun, needsUndo } from '../../../model/steps/undo.ts';
 import {
   type Attempt,
   type AttemptOutcome,
@@ -27,32 +27,32 @@ import {
   NO_RESULT,
   type TaskSpec,
   type TaskStatus,
-} from '../../../model/task.js';
-import { getStopCause, hasBegun, hasHistory, isFree } from '../../../model/tasks/attempts.js';
-import { isBeforeRollout, isPreflight } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { STOP_LEVELS, type Stop, workflowOf } from '../../../model/workflow.js';
-import { listOpenChildren } from '../../queries/steps/history.js';
-import { getQueueSettings } from '../../state/queues/table.js';
-import { dequeue } from '../../state/queues/waiting-tasks.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { changeTask, removeEntry } from '../../state/tasks/change.js';
-import { addFinished, findFinished, UNTIL_UNDONE } from '../../state/tasks/finished.js';
-import { readTexts } from '../../state/tasks/inputs-on-disk.js';
-import { storeResult } from '../../state/tasks/payloads.js';
-import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.js';
-import type { WorkflowEntry } from '../../state/workflows/graph-node.js';
-import { onBackupTaskFinished } from '../backups/tasks.js';
-import { haltGroup } from '../queues/ordered-groups.js';
+} from '../../../model/task.ts';
+import { getStopCause, hasBegun, hasHistory, isFree } from '../../../model/tasks/attempts.ts';
+import { isBeforeRollout, isPreflight } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { STOP_LEVELS, type Stop, workflowOf } from '../../../model/workflow.ts';
+import { listOpenChildren } from '../../queries/steps/history.ts';
+import { getQueueSettings } from '../../state/queues/table.ts';
+import { dequeue } from '../../state/queues/waiting-tasks.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { changeTask, removeEntry } from '../../state/tasks/change.ts';
+import { addFinished, findFinished, UNTIL_UNDONE } from '../../state/tasks/finished.ts';
+import { readTexts } from '../../state/tasks/inputs-on-disk.ts';
+import { storeResult } from '../../state/tasks/payloads.ts';
+import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.ts';
+import type { WorkflowEntry } from '../../state/workflows/graph-node.ts';
+import { onBackupTaskFinished } from '../backups/tasks.ts';
+import { haltGroup } from '../queues/ordered-groups.ts';
 import {
   onBeforeRolloutFinished,
   onInstanceFinished,
   onPreflightFinished,
-} from '../services/instances.js';
-import { noteUndoneChild } from '../steps/manual-retry.js';
-import { beginUndoing, endUndoing, setForced } from '../steps/undo.js';
-import { cancelHistory, endChildren, parkWaits } from '../steps/waits.js';
+} from '../services/instances.ts';
+import { noteUndoneChild } from '../steps/manual-retry.ts';
+import { beginUndoing, endUndoing, setForced } from '../steps/undo.ts';
+import { cancelHistory, endChildren, parkWaits } from '../steps/waits.ts';
 import {
   closeAttempt,
   endsUndoAfterDeadline,
@@ -63,9 +63,9 @@ import {
   requestStop,
   sendStop,
   withReason,
-} from './attempts.js';
-import { requeue, setKeyClaim } from './create.js';
-import { hasBudget, scheduleNextAttempt } from './next-attempt.js';
+} from './attempts.ts';
+import { requeue, setKeyClaim } from './create.ts';
+import { hasBudget, scheduleNextAttempt } from './next-attempt.ts';
 
 /** Whether a task must wait for its children to stop. Children cancelled by force do not count. */
 const waitsForChildren = (state: ClusterState, task: TaskEntry): boolean =>

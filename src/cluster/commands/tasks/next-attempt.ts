@@ -1,23 +1,23 @@
 /* Automatic retries: whether a task gets another attempt, and how long that attempt waits. */
 
-import type { Epoch } from '../../../model/ids.js';
-import { type Attempt, type AttemptOutcome, NEW_ATTEMPT } from '../../../model/task.js';
+import type { Epoch } from '../../../model/ids.ts';
+import { type Attempt, type AttemptOutcome, NEW_ATTEMPT } from '../../../model/task.ts';
 import {
   attemptLimit,
   countLosses,
   isFree,
   mayRunAgain,
   type Postponement,
-} from '../../../model/tasks/attempts.js';
-import { isBeforeRollout } from '../../../model/tasks/kind.js';
-import { holdGroup } from '../../state/queues/groups.js';
-import { holdQueue } from '../../state/queues/table.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { checkSpace } from '../../state/usage.js';
-import { hashString } from '../../state/util/id-hash.js';
-import { releaseUsage } from './attempts.js';
-import { requeue } from './create.js';
+} from '../../../model/tasks/attempts.ts';
+import { isBeforeRollout } from '../../../model/tasks/kind.ts';
+import { holdGroup } from '../../state/queues/groups.ts';
+import { holdQueue } from '../../state/queues/table.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { checkSpace } from '../../state/usage.ts';
+import { hashString } from '../../state/util/id-hash.ts';
+import { releaseUsage } from './attempts.ts';
+import { requeue } from './create.ts';
 
 /**
  * Whether another attempt may follow. Losses and failures have separate budgets. The

@@ -8,22 +8,22 @@
  * jobs with different resources can be compared.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { queueOf } from '../../../model/queue.js';
-import type { HistoryEntry, HistoryWrite } from '../../../model/steps/history.js';
-import { excludesNode } from '../../queries/nodes/avoidance.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { queueOf } from '../../../model/queue.ts';
+import type { HistoryEntry, HistoryWrite } from '../../../model/steps/history.ts';
+import { excludesNode } from '../../queries/nodes/avoidance.ts';
 import {
   foreseeNode,
   isSurge,
   listOnceSteps,
   mayBeVictim,
   needsOnlyRoom,
-} from '../../queries/tasks/preemption.js';
-import { canColocate, canPlace } from '../../state/nodes/placement.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeHeader } from '../../state/steps/records.js';
-import { hashString } from '../../state/util/id-hash.js';
-import { requestStop } from './attempts.js';
+} from '../../queries/tasks/preemption.ts';
+import { canColocate, canPlace } from '../../state/nodes/placement.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeHeader } from '../../state/steps/records.ts';
+import { hashString } from '../../state/util/id-hash.ts';
+import { requestStop } from './attempts.ts';
 
 /**
  * The reason that a preempted attempt ends with. It does not name the urgent task, because the

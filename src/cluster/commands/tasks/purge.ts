@@ -12,8 +12,8 @@
  * After its `heldUntil`, a later purge looks at the tombstone again.
  */
 
-import type { Command, Outcome } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
+import type { Command, Outcome } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
 import {
   type FullSpec,
   type FullTask,
@@ -22,19 +22,19 @@ import {
   TASK_OPTIONS,
   type Task,
   type TaskLinks,
-} from '../../../model/task.js';
-import { EVENT_KINDS, isJob } from '../../../model/tasks/kind.js';
-import { createTask, withOptions } from '../../../model/tasks/spec.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { hasRule } from '../../../model/versions.js';
-import { isComplete, workflowOf } from '../../../model/workflow.js';
-import { sortedStrings } from '../../codec/json.js';
-import { holdsTask } from '../../codec/records.js';
-import { findUndoDependencies } from '../../queries/steps/undo-dependencies.js';
-import type { Reader } from '../../queries/workflows/workflows.js';
-import { getEventQueues } from '../../state/events/recorder.js';
-import { isKeptByHalt, removeHalt } from '../../state/queues/ordered-groups.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
+} from '../../../model/task.ts';
+import { EVENT_KINDS, isJob } from '../../../model/tasks/kind.ts';
+import { createTask, withOptions } from '../../../model/tasks/spec.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { isComplete, workflowOf } from '../../../model/workflow.ts';
+import { sortedStrings } from '../../codec/json.ts';
+import { holdsTask } from '../../codec/records.ts';
+import { findUndoDependencies } from '../../queries/steps/undo-dependencies.ts';
+import type { Reader } from '../../queries/workflows/workflows.ts';
+import { getEventQueues } from '../../state/events/recorder.ts';
+import { isKeptByHalt, removeHalt } from '../../state/queues/ordered-groups.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
 import {
   findCachedSlot,
   findRemains,
@@ -42,10 +42,10 @@ import {
   listSlots,
   Slot,
   type Tombstone,
-} from '../../state/tasks/finished.js';
-import { deletePayload, payloadsOf } from '../../state/tasks/payloads.js';
-import { hashString } from '../../state/util/id-hash.js';
-import { recordDeletion, recordRemovedSuccess } from './removals.js';
+} from '../../state/tasks/finished.ts';
+import { deletePayload, payloadsOf } from '../../state/tasks/payloads.ts';
+import { hashString } from '../../state/util/id-hash.ts';
+import { recordDeletion, recordRemovedSuccess } from './removals.ts';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */

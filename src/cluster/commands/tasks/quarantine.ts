@@ -10,14 +10,14 @@
  * Reasons and price: docs/decisions/tasks.md#quarantine.
  */
 
-import { countLosses, mayRunAgain } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { lastAttempt } from './attempts.js';
-import { abandonAttempt } from './finish.js';
-import { wasLostBefore } from './next-attempt.js';
+import { countLosses, mayRunAgain } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { lastAttempt } from './attempts.ts';
+import { abandonAttempt } from './finish.ts';
+import { wasLostBefore } from './next-attempt.ts';
 
 /** A quarantine lasts this long plus twice the tasks' run time, so a crash has time to recur. */
 const MIN_QUARANTINE_MS = 60_000;

@@ -1,17 +1,17 @@
 /** Keeps `state.removals` up to date (model/tasks/removals.ts). */
 
-import { toSchedulingQueue } from '../../../model/queue.js';
+import { toSchedulingQueue } from '../../../model/queue.ts';
 import {
   MAX_DELETED_LOGS,
   MAX_SUCCESS_QUEUES,
   NO_REMOVALS,
-} from '../../../model/tasks/removals.js';
-import { hasRule } from '../../../model/versions.js';
-import { holdsTask } from '../../codec/records.js';
-import type { ClusterState } from '../../state/state.js';
-import type { Slot } from '../../state/tasks/finished.js';
-import { replacesOthers } from '../../state/tasks/unique-keys.js';
-import { hashString } from '../../state/util/id-hash.js';
+} from '../../../model/tasks/removals.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { holdsTask } from '../../codec/records.ts';
+import type { ClusterState } from '../../state/state.ts';
+import type { Slot } from '../../state/tasks/finished.ts';
+import { replacesOthers } from '../../state/tasks/unique-keys.ts';
+import { hashString } from '../../state/util/id-hash.ts';
 
 /** Asks for an erasure. Call this before the tasks that a user has deleted leave their slots. */
 export function recordDeletion(state: ClusterState, deleted: readonly Slot[]): void {

@@ -1,26 +1,26 @@
 /* Turns the record of a finished task back into a pending task, for a retry (retry.ts). */
 
-import { UNDO_REASON } from '../../../model/steps/undo.js';
-import { FIRST_PLACE, type LinkState, NO_RESULT, type Task } from '../../../model/task.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../../model/workflow.js';
-import { withCorrection } from '../../state/clock-corrections.js';
-import { removeHalt } from '../../state/queues/ordered-groups.js';
-import { dequeue } from '../../state/queues/waiting-tasks.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { readTexts } from '../../state/tasks/inputs-on-disk.js';
-import { findOwnHalt } from '../queues/ordered-groups.js';
-import { dropHistory, reopenHistory } from '../steps/manual-retry.js';
-import { beginUndoing, setForced } from '../steps/undo.js';
-import { addTask } from './create.js';
-import { markRetried } from './purge.js';
+import { UNDO_REASON } from '../../../model/steps/undo.ts';
+import { FIRST_PLACE, type LinkState, NO_RESULT, type Task } from '../../../model/task.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../../model/workflow.ts';
+import { withCorrection } from '../../state/clock-corrections.ts';
+import { removeHalt } from '../../state/queues/ordered-groups.ts';
+import { dequeue } from '../../state/queues/waiting-tasks.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { readTexts } from '../../state/tasks/inputs-on-disk.ts';
+import { findOwnHalt } from '../queues/ordered-groups.ts';
+import { dropHistory, reopenHistory } from '../steps/manual-retry.ts';
+import { beginUndoing, setForced } from '../steps/undo.ts';
+import { addTask } from './create.ts';
+import { markRetried } from './purge.ts';
 import {
   findMissingDependency,
   maySkipDependencies,
   onlyUndoes,
   passesKeyHolder,
   type StepChoices,
-} from './retry-checks.js';
+} from './retry-checks.ts';
 
 /** A task that is only undone has no deadline, and waits for no dependency. */
 const UNDOING = { undoReason: UNDO_REASON, inProgress: true, begunPlace: FIRST_PLACE };

@@ -15,35 +15,35 @@ import type {
   ReportItem,
   ReportVerdict,
   WriteReceipt,
-} from '../../../model/command.js';
-import type { NodeId } from '../../../model/ids.js';
-import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../../model/task.js';
+} from '../../../model/command.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../../model/task.ts';
 import {
   getOpenPreemption,
   getStopCause,
   isAtMostOnce,
   MAX_RETAINED_ATTEMPTS,
-} from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { unreachable } from '../../../model/util/invariant.js';
-import { ENDING_CODES } from '../../../model/workflow.js';
-import { sameJson } from '../../codec/json.js';
-import { isUnprovenFor } from '../../queries/services/probation.js';
-import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { findFinished } from '../../state/tasks/finished.js';
-import { recordSuccess } from '../nodes/circuit-breaker.js';
-import { onInstanceReleased, reportInstance } from '../services/instances.js';
-import { judgeEndedRun } from '../services/probation.js';
-import { resume, suspend } from '../steps/suspend.js';
-import { writeHistory } from '../steps/write.js';
-import { applyGenerations } from '../volumes/worker-copies.js';
-import { endPrefetch, lastAttempt, markStuck, withLastAttempt } from './attempts.js';
-import { judgeFailure } from './failure-blame.js';
-import { abandonAttempt, endAttempt } from './finish.js';
-import { applyDelay } from './next-attempt.js';
-import { PREEMPTED } from './preemption.js';
-import { retryChildren } from './retry.js';
+} from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { unreachable } from '../../../model/util/invariant.ts';
+import { ENDING_CODES } from '../../../model/workflow.ts';
+import { sameJson } from '../../codec/json.ts';
+import { isUnprovenFor } from '../../queries/services/probation.ts';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { findFinished } from '../../state/tasks/finished.ts';
+import { recordSuccess } from '../nodes/circuit-breaker.ts';
+import { onInstanceReleased, reportInstance } from '../services/instances.ts';
+import { judgeEndedRun } from '../services/probation.ts';
+import { resume, suspend } from '../steps/suspend.ts';
+import { writeHistory } from '../steps/write.ts';
+import { applyGenerations } from '../volumes/worker-copies.ts';
+import { endPrefetch, lastAttempt, markStuck, withLastAttempt } from './attempts.ts';
+import { judgeFailure } from './failure-blame.ts';
+import { abandonAttempt, endAttempt } from './finish.ts';
+import { applyDelay } from './next-attempt.ts';
+import { PREEMPTED } from './preemption.ts';
+import { retryChildren } from './retry.ts';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 

@@ -8,32 +8,32 @@
  * possible deadlock.
  */
 
-import type { Deadline, Outcome } from '../../../model/command.js';
-import { scheduleId, type TaskId } from '../../../model/ids.js';
-import { type Halt, queueOf } from '../../../model/queue.js';
-import { isRunOf } from '../../../model/schedule.js';
-import type { AbortedStepsChoice } from '../../../model/steps/history.js';
-import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
-import { RECORD_LOST, type Task, type TaskSpec } from '../../../model/task.js';
-import { withStatus } from '../../../model/tasks/spec.js';
-import { shell } from '../../../model/text/shell.js';
-import { hasRule } from '../../../model/versions.js';
-import { dependencyId } from '../../../model/workflow.js';
-import { listOpenChildren } from '../../queries/steps/history.js';
-import { findAwaited } from '../../queries/tasks/awaited-tasks.js';
-import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.js';
-import { withCorrection } from '../../state/clock-corrections.js';
-import { findOldPlace } from '../../state/queues/groups.js';
-import { checkQueueSpace, isInOrderedGroup } from '../../state/queues/table.js';
-import { diskBytes, droppableBytes, taskBytes } from '../../state/sizes.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
-import { isOverdue, nextDeadline } from '../../state/tasks/deadlines.js';
-import { scopedKey } from '../../state/tasks/unique-keys.js';
-import { checkTaskSpace } from '../../state/usage.js';
-import { findOwnHalt, waitsForRetry } from '../queues/ordered-groups.js';
-import { findForcedDescendant } from '../steps/forced-descendants.js';
-import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.js';
-import { getSearchCost } from '../workflows/end-tasks.js';
+import type { Deadline, Outcome } from '../../../model/command.ts';
+import { scheduleId, type TaskId } from '../../../model/ids.ts';
+import { type Halt, queueOf } from '../../../model/queue.ts';
+import { isRunOf } from '../../../model/schedule.ts';
+import type { AbortedStepsChoice } from '../../../model/steps/history.ts';
+import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
+import { RECORD_LOST, type Task, type TaskSpec } from '../../../model/task.ts';
+import { withStatus } from '../../../model/tasks/spec.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { dependencyId } from '../../../model/workflow.ts';
+import { listOpenChildren } from '../../queries/steps/history.ts';
+import { findAwaited } from '../../queries/tasks/awaited-tasks.ts';
+import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
+import { withCorrection } from '../../state/clock-corrections.ts';
+import { findOldPlace } from '../../state/queues/groups.ts';
+import { checkQueueSpace, isInOrderedGroup } from '../../state/queues/table.ts';
+import { diskBytes, droppableBytes, taskBytes } from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.ts';
+import { isOverdue, nextDeadline } from '../../state/tasks/deadlines.ts';
+import { scopedKey } from '../../state/tasks/unique-keys.ts';
+import { checkTaskSpace } from '../../state/usage.ts';
+import { findOwnHalt, waitsForRetry } from '../queues/ordered-groups.ts';
+import { findForcedDescendant } from '../steps/forced-descendants.ts';
+import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.ts';
+import { getSearchCost } from '../workflows/end-tasks.ts';
 
 /** The work units (end-tasks.ts) spent so far. Each check adds its own cost. */
 export type Cost = { units: number };

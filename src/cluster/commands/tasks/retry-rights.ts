@@ -12,20 +12,20 @@
  * children form a workflow too, and a retry of the handler runs its failed children again.
  */
 
-import type { Restrictions } from '../../../model/access/permissions.js';
-import { canSee, isWithin, type Scope, toScope } from '../../../model/access/scope.js';
-import type { CommandOf, Rejection, Subject } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { addTo } from '../../../model/util/multimap.js';
-import { fromTemplate, getCause, getEnding, workflowOf } from '../../../model/workflow.js';
-import { findChildren } from '../../queries/steps/history.js';
-import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.js';
-import type { ClusterState } from '../../state/state.js';
-import { countRows, readEntry } from '../../state/steps/records.js';
-import { checkRun, checkTask } from '../access/permissions.js';
-import { listReopenedChildren } from '../steps/manual-retry.js';
-import { listDependencyIds } from './retry-checks.js';
+import type { Restrictions } from '../../../model/access/permissions.ts';
+import { canSee, isWithin, type Scope, toScope } from '../../../model/access/scope.ts';
+import type { CommandOf, Rejection, Subject } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { addTo } from '../../../model/util/multimap.ts';
+import { fromTemplate, getCause, getEnding, workflowOf } from '../../../model/workflow.ts';
+import { findChildren } from '../../queries/steps/history.ts';
+import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { countRows, readEntry } from '../../state/steps/records.ts';
+import { checkRun, checkTask } from '../access/permissions.ts';
+import { listReopenedChildren } from '../steps/manual-retry.ts';
+import { listDependencyIds } from './retry-checks.ts';
 
 type Retry = CommandOf<'retry'> & Restrictions;
 

@@ -12,30 +12,30 @@
  * decides.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.js';
-import type { Task } from '../../../model/task.js';
-import { hasRule } from '../../../model/versions.js';
-import { getEnding, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.js';
-import { findChildren } from '../../queries/steps/history.js';
-import { findTaskOrRemains } from '../../queries/workflows/workflows.js';
-import { dequeue } from '../../state/queues/waiting-tasks.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeHeader } from '../../state/steps/records.js';
-import { changeTask } from '../../state/tasks/change.js';
-import { findFinished } from '../../state/tasks/finished.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
+import type { Task } from '../../../model/task.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { getEnding, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.ts';
+import { findChildren } from '../../queries/steps/history.ts';
+import { findTaskOrRemains } from '../../queries/workflows/workflows.ts';
+import { dequeue } from '../../state/queues/waiting-tasks.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeHeader } from '../../state/steps/records.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { findFinished } from '../../state/tasks/finished.ts';
 import {
   describeGivenUp,
   findAncestorThatGaveUp,
   findWorkflowToCheck,
-} from '../steps/abandoned-children.js';
-import { endChildren, endStepBackoff, isCancelled } from '../steps/waits.js';
-import { retryMembers, selectMembers } from '../workflows/retry.js';
-import { checkRollback } from '../workflows/rollbacks.js';
-import { recheckJoins } from '../workflows/unique-keys.js';
-import { requeue } from './create.js';
-import { reopen } from './reopen.js';
+} from '../steps/abandoned-children.ts';
+import { endChildren, endStepBackoff, isCancelled } from '../steps/waits.ts';
+import { retryMembers, selectMembers } from '../workflows/retry.ts';
+import { checkRollback } from '../workflows/rollbacks.ts';
+import { recheckJoins } from '../workflows/unique-keys.ts';
+import { requeue } from './create.ts';
+import { reopen } from './reopen.ts';
 import {
   checkKey,
   checkOverlap,
@@ -43,7 +43,7 @@ import {
   onlyUndoes,
   rejected,
   type StepChoices,
-} from './retry-checks.js';
+} from './retry-checks.ts';
 
 interface RetryChoices extends StepChoices {
   /** Whether dependents run again even if they were allowed to go on after the task's failure. */

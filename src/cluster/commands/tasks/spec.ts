@@ -3,11 +3,11 @@
  * This file builds a spec from a request, and decides whether two submits are the same task.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { type Inputs, storeOptions, type TimeParser } from '../../../model/options/option.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.js';
-import { REQUEST_ROWS } from '../../../model/options/task.js';
-import { defaultQueue } from '../../../model/queue.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { type Inputs, storeOptions, type TimeParser } from '../../../model/options/option.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.ts';
+import { REQUEST_ROWS } from '../../../model/options/task.ts';
+import { defaultQueue } from '../../../model/queue.ts';
 import {
   CONTAINER_OPTIONS,
   type FullSpec,
@@ -18,21 +18,21 @@ import {
   type StoredOptions,
   type StoredRun,
   type TaskLinks,
-} from '../../../model/task.js';
-import type { SerializedValue, StoredValue } from '../../../model/tasks/payload.js';
+} from '../../../model/task.ts';
+import type { SerializedValue, StoredValue } from '../../../model/tasks/payload.ts';
 import {
   createSpec,
   OWN_TASK_OPTIONS,
   SHARED_TASK_OPTIONS,
   withOptions,
-} from '../../../model/tasks/spec.js';
-import { stringifyJson } from '../../../model/util/json-numbers.js';
-import { nonDefaultFields, sameFields } from '../../codec/fields.js';
-import { sameJson } from '../../codec/json.js';
-import { toStoredValue } from '../../codec/payload.js';
-import type { ApplyContext } from '../../state/state.js';
-import { readPayload } from '../../state/tasks/payloads.js';
-import { getExplicitMask } from '../queues/defaults.js';
+} from '../../../model/tasks/spec.ts';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
+import { nonDefaultFields, sameFields } from '../../codec/fields.ts';
+import { sameJson } from '../../codec/json.ts';
+import { toStoredValue } from '../../codec/payload.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { readPayload } from '../../state/tasks/payloads.ts';
+import { getExplicitMask } from '../queues/defaults.ts';
 
 /** The same shape as TaskRequest in src/protocol, which this folder may not import. */
 export interface SpecRequest extends Inputs<typeof REQUEST_ROWS> {

@@ -3,34 +3,34 @@
  * id and the same contents succeeds with `existing`. With other contents, it is a conflict.
  */
 
-import type { Outcome } from '../../../model/command.js';
-import { queueOf } from '../../../model/queue.js';
+import type { Outcome } from '../../../model/command.ts';
+import { queueOf } from '../../../model/queue.ts';
 import {
   type FullSpec,
   type FullTask,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
-} from '../../../model/task.js';
-import { createTask, withOptions } from '../../../model/tasks/spec.js';
-import { workflowOf } from '../../../model/workflow.js';
-import { pickFields } from '../../codec/fields.js';
-import { payloadBytes } from '../../codec/payload.js';
-import { checkQueueSpace } from '../../state/queues/table.js';
-import { dueAt } from '../../state/queues/waiting-tasks.js';
-import { droppableBytes, specBytes } from '../../state/sizes.js';
-import type { ApplyContext } from '../../state/state.js';
-import { nextDeadline } from '../../state/tasks/deadlines.js';
-import { findSlot } from '../../state/tasks/finished.js';
-import { readTexts } from '../../state/tasks/inputs-on-disk.js';
-import { checkQueueShare, checkTaskSpace } from '../../state/usage.js';
-import { withDefaultsOf, withQueueDefaults } from '../queues/defaults.js';
-import { recordCaller } from '../repeated-calls.js';
-import { expandIfOrdered } from '../workflows/advance.js';
-import { planLinkedTasks } from '../workflows/check-submit.js';
-import { addTask } from './create.js';
-import { digestSpec } from './purge.js';
-import { sameInput, sameSpec } from './spec.js';
-import { addInPlaceOf, checkRival, findRival } from './unique-keys.js';
+} from '../../../model/task.ts';
+import { createTask, withOptions } from '../../../model/tasks/spec.ts';
+import { workflowOf } from '../../../model/workflow.ts';
+import { pickFields } from '../../codec/fields.ts';
+import { payloadBytes } from '../../codec/payload.ts';
+import { checkQueueSpace } from '../../state/queues/table.ts';
+import { dueAt } from '../../state/queues/waiting-tasks.ts';
+import { droppableBytes, specBytes } from '../../state/sizes.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { nextDeadline } from '../../state/tasks/deadlines.ts';
+import { findSlot } from '../../state/tasks/finished.ts';
+import { readTexts } from '../../state/tasks/inputs-on-disk.ts';
+import { checkQueueShare, checkTaskSpace } from '../../state/usage.ts';
+import { withDefaultsOf, withQueueDefaults } from '../queues/defaults.ts';
+import { recordCaller } from '../repeated-calls.ts';
+import { expandIfOrdered } from '../workflows/advance.ts';
+import { planLinkedTasks } from '../workflows/check-submit.ts';
+import { addTask } from './create.ts';
+import { digestSpec } from './purge.ts';
+import { sameInput, sameSpec } from './spec.ts';
+import { addInPlaceOf, checkRival, findRival } from './unique-keys.ts';
 
 export function submit(context: ApplyContext, requested: FullSpec, callerId?: string): Outcome {
   const outcome = findOrAdd(context, requested);

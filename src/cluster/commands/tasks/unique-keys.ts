@@ -32,32 +32,32 @@
  * Rules: docs/guides/tasks.md#unique-keys.
  */
 
-import { findOutOfScope, toScope } from '../../../model/access/scope.js';
-import type { Outcome } from '../../../model/command.js';
-import type { Revision, TaskId } from '../../../model/ids.js';
-import { listSecretIds, toSecretOwner } from '../../../model/secret.js';
+import { findOutOfScope, toScope } from '../../../model/access/scope.ts';
+import type { Outcome } from '../../../model/command.ts';
+import type { Revision, TaskId } from '../../../model/ids.ts';
+import { listSecretIds, toSecretOwner } from '../../../model/secret.ts';
 import {
   type FullSpec,
   handlerOf,
   type TaskSpec,
   type TaskState,
   type Unique,
-} from '../../../model/task.js';
-import { hasHistory } from '../../../model/tasks/attempts.js';
-import { HANDED_BACK } from '../../../model/tasks/prefetch.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { hasRule } from '../../../model/versions.js';
-import { getEnding, workflowOf } from '../../../model/workflow.js';
-import { sameJson } from '../../codec/json.js';
-import { listOpenChildren } from '../../queries/steps/history.js';
-import { isBeingCancelled } from '../../queries/tasks/cancellation.js';
-import { isInOrderedGroup } from '../../state/queues/table.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeTask, findEnded } from '../../state/tasks/change.js';
-import { replacesOthers, scopedKey } from '../../state/tasks/unique-keys.js';
-import { addTask, type CarriedOver } from './create.js';
-import { cancel } from './finish.js';
+} from '../../../model/task.ts';
+import { hasHistory } from '../../../model/tasks/attempts.ts';
+import { HANDED_BACK } from '../../../model/tasks/prefetch.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { getEnding, workflowOf } from '../../../model/workflow.ts';
+import { sameJson } from '../../codec/json.ts';
+import { listOpenChildren } from '../../queries/steps/history.ts';
+import { isBeingCancelled } from '../../queries/tasks/cancellation.ts';
+import { isInOrderedGroup } from '../../state/queues/table.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeTask, findEnded } from '../../state/tasks/change.ts';
+import { replacesOthers, scopedKey } from '../../state/tasks/unique-keys.ts';
+import { addTask, type CarriedOver } from './create.ts';
+import { cancel } from './finish.ts';
 
 /** The newest task that has a key or waits for it. */
 export interface Rival {

@@ -1,15 +1,15 @@
-import type { Command, Outcome } from '../../../model/command.js';
-import { getCorrectedMs } from '../../../model/dates.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { getCorrection, withCorrection } from '../../state/clock-corrections.js';
-import { dequeue, dueAt } from '../../state/queues/waiting-tasks.js';
-import { specBytes, statusBytes, taskBytes } from '../../state/sizes.js';
-import type { ApplyContext } from '../../state/state.js';
-import { changeOptions, changeTask } from '../../state/tasks/change.js';
-import { nextDeadline } from '../../state/tasks/deadlines.js';
-import { findFinished } from '../../state/tasks/finished.js';
-import { checkSpace } from '../../state/usage.js';
-import { requeue } from './create.js';
+import type { Command, Outcome } from '../../../model/command.ts';
+import { getCorrectedMs } from '../../../model/dates.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { getCorrection, withCorrection } from '../../state/clock-corrections.ts';
+import { dequeue, dueAt } from '../../state/queues/waiting-tasks.ts';
+import { specBytes, statusBytes, taskBytes } from '../../state/sizes.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { changeOptions, changeTask } from '../../state/tasks/change.ts';
+import { nextDeadline } from '../../state/tasks/deadlines.ts';
+import { findFinished } from '../../state/tasks/finished.ts';
+import { checkSpace } from '../../state/usage.ts';
+import { requeue } from './create.ts';
 
 /** Changes a pending task's priority or `runAt`. It keeps its age, and bypasses no limit. */
 export function updateTask(

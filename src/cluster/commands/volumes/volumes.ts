@@ -11,11 +11,11 @@
  * copy. A *foreign* directory belongs to another cluster.
  */
 
-import type { Restrictions } from '../../../model/access/permissions.js';
-import { canSee, inScope, scopeOf, toScope } from '../../../model/access/scope.js';
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import { shell } from '../../../model/text/shell.js';
-import { generationOf, MAX_VOLUMES, type Volume } from '../../../model/volume.js';
+import type { Restrictions } from '../../../model/access/permissions.ts';
+import { canSee, inScope, scopeOf, toScope } from '../../../model/access/scope.ts';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { generationOf, MAX_VOLUMES, type Volume } from '../../../model/volume.ts';
 import {
   describeForeign,
   findCopy,
@@ -25,11 +25,11 @@ import {
   isHome,
   listVolumeUsers,
   mounts,
-} from '../../queries/volumes.js';
-import type { ApplyContext, ClusterState, NodeEntry } from '../../state/state.js';
-import { updateNode } from '../nodes/changes.js';
-import { cancel } from '../tasks/finish.js';
-import { putVolume } from './worker-copies.js';
+} from '../../queries/volumes.ts';
+import type { ApplyContext, ClusterState, NodeEntry } from '../../state/state.ts';
+import { updateNode } from '../nodes/changes.ts';
+import { cancel } from '../tasks/finish.ts';
+import { putVolume } from './worker-copies.ts';
 
 const MAX_NAMED_USERS = 5;
 

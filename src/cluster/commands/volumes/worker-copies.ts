@@ -4,7 +4,7 @@
  * generation than the state knows is an outdated copy, and must not be used.
  */
 
-import { inScope, scopeOf } from '../../../model/access/scope.js';
+import { inScope, scopeOf } from '../../../model/access/scope.ts';
 import {
   FOREIGN_ID,
   generationOf,
@@ -12,11 +12,11 @@ import {
   MAX_VOLUMES,
   type Volume,
   type VolumeRef,
-} from '../../../model/volume.js';
-import { getVolumeClaims } from '../../queries/deployments/applications.js';
-import { markNode } from '../../state/dirty-set.js';
-import { nodeBytes } from '../../state/sizes.js';
-import type { ApplyContext, NodeEntry } from '../../state/state.js';
+} from '../../../model/volume.ts';
+import { getVolumeClaims } from '../../queries/deployments/applications.ts';
+import { markNode } from '../../state/dirty-set.ts';
+import { nodeBytes } from '../../state/sizes.ts';
+import type { ApplyContext, NodeEntry } from '../../state/state.ts';
 
 /**
  * Stores a volume, and records an event. The event uses the volume's name as its queue, so that the

@@ -8,11 +8,11 @@
  * create its elements.
  */
 
-import type { Command } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import { hasUndoBegun } from '../../../model/steps/undo.js';
-import { NO_RESULT, type Task, type TaskTemplate, type WorkflowSpec } from '../../../model/task.js';
-import { hasRule } from '../../../model/versions.js';
+import type { Command } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { hasUndoBegun } from '../../../model/steps/undo.ts';
+import { NO_RESULT, type Task, type TaskTemplate, type WorkflowSpec } from '../../../model/task.ts';
+import { hasRule } from '../../../model/versions.ts';
 import {
   type Ending,
   type ForcedEnding,
@@ -24,12 +24,12 @@ import {
   STOP_LEVELS,
   type WorkflowRecord,
   workflowSize,
-} from '../../../model/workflow.js';
-import { pickFields } from '../../codec/fields.js';
-import { isInOrderedGroup } from '../../state/queues/table.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeLinks, findEnded } from '../../state/tasks/change.js';
-import { settleLinkedTasks } from '../../state/tasks/unique-keys.js';
+} from '../../../model/workflow.ts';
+import { pickFields } from '../../codec/fields.ts';
+import { isInOrderedGroup } from '../../state/queues/table.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeLinks, findEnded } from '../../state/tasks/change.ts';
+import { settleLinkedTasks } from '../../state/tasks/unique-keys.ts';
 import {
   type Edge,
   type GraphNode,
@@ -39,19 +39,19 @@ import {
   isDone,
   needsKeyCheck,
   type WorkflowEntry,
-} from '../../state/workflows/graph-node.js';
-import { doBoundedWork } from '../bounded-work.js';
-import { addTask } from '../tasks/create.js';
-import { cancel, finishTask } from '../tasks/finish.js';
+} from '../../state/workflows/graph-node.ts';
+import { doBoundedWork } from '../bounded-work.ts';
+import { addTask } from '../tasks/create.ts';
+import { cancel, finishTask } from '../tasks/finish.ts';
 import {
   BYTES_PER_WORK_UNIT,
   EDGES_PER_WORK_UNIT,
   endTask,
   finishAs,
   MAX_WORK_PER_BATCH,
-} from './end-tasks.js';
-import { retryNext } from './retry.js';
-import { finishLike, resolveKey } from './unique-keys.js';
+} from './end-tasks.ts';
+import { retryNext } from './retry.ts';
+import { finishLike, resolveKey } from './unique-keys.ts';
 
 /** This is never applied. It only gives the events of this work the action `workflow`. */
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };

@@ -5,12 +5,12 @@
  * create the elements later. Either all of these tasks are accepted, or none.
  */
 
-import { canSee } from '../../../model/access/scope.js';
-import type { Outcome } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
-import type { ScheduleSpec } from '../../../model/schedule.js';
-import { getStateLimit } from '../../../model/settings.js';
+import { canSee } from '../../../model/access/scope.ts';
+import type { Outcome } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
+import type { ScheduleSpec } from '../../../model/schedule.ts';
+import { getStateLimit } from '../../../model/settings.ts';
 import {
   type FullSpec,
   NO_INPUT,
@@ -19,11 +19,11 @@ import {
   type TaskLinks,
   type TaskTemplate,
   type WorkflowSpec,
-} from '../../../model/task.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { addToSum } from '../../../model/util/multimap.js';
-import { hasRule } from '../../../model/versions.js';
+} from '../../../model/task.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
+import { hasRule } from '../../../model/versions.ts';
 import {
   conditionOf,
   dependencyId,
@@ -33,26 +33,26 @@ import {
   withId,
   workflowOf,
   workflowSize,
-} from '../../../model/workflow.js';
-import { nonDefaultFields } from '../../codec/fields.js';
-import { toTemplateInput } from '../../codec/payload.js';
-import { checkQueueSpace } from '../../state/queues/table.js';
+} from '../../../model/workflow.ts';
+import { nonDefaultFields } from '../../codec/fields.ts';
+import { toTemplateInput } from '../../codec/payload.ts';
+import { checkQueueSpace } from '../../state/queues/table.ts';
 import {
   elementBytes,
   expandedPayloadBytes,
   expandedTextBytes,
   optionsText,
   specBytes,
-} from '../../state/sizes.js';
-import type { ApplyContext, ClusterState } from '../../state/state.js';
-import { findCachedSlot, findSlot } from '../../state/tasks/finished.js';
+} from '../../state/sizes.ts';
+import type { ApplyContext, ClusterState } from '../../state/state.ts';
+import { findCachedSlot, findSlot } from '../../state/tasks/finished.ts';
 import {
   type CheckContext,
   checkQueueShare,
   checkTaskSpace,
   mayOverdraw,
-} from '../../state/usage.js';
-import { withQueueDefaults } from '../queues/defaults.js';
+} from '../../state/usage.ts';
+import { withQueueDefaults } from '../queues/defaults.ts';
 
 export const toTemplate = (spec: FullSpec): TaskTemplate => ({
   id: spec.id,

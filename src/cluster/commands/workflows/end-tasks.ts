@@ -3,17 +3,17 @@
  * Such work is counted in *work units*, so that a large workflow is spread over several batches.
  */
 
-import { type AttemptResult, NO_RESULT } from '../../../model/task.js';
+import { type AttemptResult, NO_RESULT } from '../../../model/task.ts';
 import {
   ENDING_CODES,
   type ForcedEnding,
   STOP_LEVELS,
   type Stop,
   type Tally,
-} from '../../../model/workflow.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeLinks } from '../../state/tasks/change.js';
-import { finishTask, stopWorkflow } from '../tasks/finish.js';
+} from '../../../model/workflow.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeLinks } from '../../state/tasks/change.ts';
+import { finishTask, stopWorkflow } from '../tasks/finish.ts';
 
 /** One work unit creates or ends one task. The leader proposes more batches for the rest. */
 export const MAX_WORK_PER_BATCH = 1000;

@@ -13,28 +13,28 @@
  * - A member that cannot be reopened stays finished, and is counted in `notRetried`.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { LinkState, Task, WorkflowSpec } from '../../../model/task.js';
-import { getEnding, memberId, type WorkflowRetry, workflowSize } from '../../../model/workflow.js';
-import { findTaskOrRemains } from '../../queries/workflows/workflows.js';
-import { dequeue } from '../../state/queues/waiting-tasks.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeLinks, changeTask, findEnded } from '../../state/tasks/change.js';
-import type { GraphNode, WorkflowEntry } from '../../state/workflows/graph-node.js';
-import { needsOwnRetry } from '../steps/forced-cancels.js';
-import { dropHistory } from '../steps/manual-retry.js';
-import { requeue } from '../tasks/create.js';
-import { cancelChildren } from '../tasks/finish.js';
-import { reopen } from '../tasks/reopen.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { LinkState, Task, WorkflowSpec } from '../../../model/task.ts';
+import { getEnding, memberId, type WorkflowRetry, workflowSize } from '../../../model/workflow.ts';
+import { findTaskOrRemains } from '../../queries/workflows/workflows.ts';
+import { dequeue } from '../../state/queues/waiting-tasks.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeLinks, changeTask, findEnded } from '../../state/tasks/change.ts';
+import type { GraphNode, WorkflowEntry } from '../../state/workflows/graph-node.ts';
+import { needsOwnRetry } from '../steps/forced-cancels.ts';
+import { dropHistory } from '../steps/manual-retry.ts';
+import { requeue } from '../tasks/create.ts';
+import { cancelChildren } from '../tasks/finish.ts';
+import { reopen } from '../tasks/reopen.ts';
 import {
   type Cost,
   checkRetry,
   listDependencyIds,
   type StepChoices,
   waitsInOrderedGroup,
-} from '../tasks/retry-checks.js';
-import { EDGES_PER_WORK_UNIT } from './end-tasks.js';
-import { recheckJoins } from './unique-keys.js';
+} from '../tasks/retry-checks.ts';
+import { EDGES_PER_WORK_UNIT } from './end-tasks.ts';
+import { recheckJoins } from './unique-keys.ts';
 
 /** Retrying a member costs this many work units, because it rewrites a pack of finished tasks. */
 const WORK_PER_RETRY = 4;

@@ -10,9 +10,9 @@
  * Rules: docs/guides/workflows.md.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import type { Condition, Task } from '../../../model/task.js';
+import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Condition, Task } from '../../../model/task.ts';
 import {
   AFTER_ROLLBACK_FLAG,
   conditionOf,
@@ -20,9 +20,9 @@ import {
   getTally,
   isComplete,
   workflowOf,
-} from '../../../model/workflow.js';
-import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.js';
-import { listDependencyIds, onlyUndoes, rejected } from '../tasks/retry-checks.js';
+} from '../../../model/workflow.ts';
+import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.ts';
+import { listDependencyIds, onlyUndoes, rejected } from '../tasks/retry-checks.ts';
 
 interface Rollback {
   readonly id: TaskId;

@@ -11,20 +11,20 @@
  * *Work units* limit how much of this one batch does (end-tasks.ts).
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { FinishedState, Task, Unique } from '../../../model/task.js';
-import { getEnding, STOP_LEVELS, workflowOf } from '../../../model/workflow.js';
-import { recordBytes } from '../../codec/payload.js';
-import { listOpenChildren } from '../../queries/steps/history.js';
-import { findAwaited } from '../../queries/tasks/awaited-tasks.js';
-import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { changeLinks, changeTask, findEnded } from '../../state/tasks/change.js';
-import { isOverdue } from '../../state/tasks/deadlines.js';
-import { copyResult } from '../../state/tasks/payloads.js';
-import { isLater, replacesOthers, scopedKey, toClaim } from '../../state/tasks/unique-keys.js';
-import { setKeyClaim } from '../tasks/create.js';
-import { missDeadline } from '../tasks/deadlines.js';
-import { finishTask, stopWorkflow } from '../tasks/finish.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { FinishedState, Task, Unique } from '../../../model/task.ts';
+import { getEnding, STOP_LEVELS, workflowOf } from '../../../model/workflow.ts';
+import { recordBytes } from '../../codec/payload.ts';
+import { listOpenChildren } from '../../queries/steps/history.ts';
+import { findAwaited } from '../../queries/tasks/awaited-tasks.ts';
+import type { ApplyContext, TaskEntry } from '../../state/state.ts';
+import { changeLinks, changeTask, findEnded } from '../../state/tasks/change.ts';
+import { isOverdue } from '../../state/tasks/deadlines.ts';
+import { copyResult } from '../../state/tasks/payloads.ts';
+import { isLater, replacesOthers, scopedKey, toClaim } from '../../state/tasks/unique-keys.ts';
+import { setKeyClaim } from '../tasks/create.ts';
+import { missDeadline } from '../tasks/deadlines.ts';
+import { finishTask, stopWorkflow } from '../tasks/finish.ts';
 import {
   checkRival,
   findRival,
@@ -32,8 +32,8 @@ import {
   type Rival,
   replace,
   replaceRival,
-} from '../tasks/unique-keys.js';
-import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './end-tasks.js';
+} from '../tasks/unique-keys.ts';
+import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './end-tasks.ts';
 
 /**
  * Whether the task can take the outcome of a finished holder of its key, instead of running. A

@@ -1,12 +1,12 @@
 /* What belongs to an *application*: a named file that owns its services, schedules and volumes. */
 
-import { inScope, partsOf, type Scope } from '../../../model/access/scope.js';
-import type { Rejection } from '../../../model/command.js';
-import { getVersion, type InstanceTemplate } from '../../../model/service.js';
-import type { TaskSpec } from '../../../model/task.js';
-import { volumesOf } from '../../../model/volume.js';
-import type { ClusterState } from '../../state/state.js';
-import { listPendingSchedules } from './deployments.js';
+import { inScope, partsOf, type Scope } from '../../../model/access/scope.ts';
+import type { Rejection } from '../../../model/command.ts';
+import { getVersion, type InstanceTemplate } from '../../../model/service.ts';
+import type { TaskSpec } from '../../../model/task.ts';
+import { volumesOf } from '../../../model/volume.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { listPendingSchedules } from './deployments.ts';
 
 /** The application of an unfinished task, or empty. A member has that of its workflow or array. */
 export function getApplication(state: ClusterState, { options, own }: TaskSpec): string {

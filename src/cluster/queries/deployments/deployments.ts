@@ -3,16 +3,16 @@
  * services. So code that wants to fail a deployment only has to call `failRollout` for one service.
  */
 
-import { partsOf } from '../../../model/access/scope.js';
+import { partsOf } from '../../../model/access/scope.ts';
 import {
   type Deployment,
   type DeploymentFailure,
   type DeploymentHistory,
   type DeploymentPlan,
   getLatest,
-} from '../../../model/deployment.js';
-import type { ScheduleId } from '../../../model/ids.js';
-import type { ScheduleSpec } from '../../../model/schedule.js';
+} from '../../../model/deployment.ts';
+import type { ScheduleId } from '../../../model/ids.ts';
+import type { ScheduleSpec } from '../../../model/schedule.ts';
 import {
   getVersion,
   type Instance,
@@ -21,12 +21,12 @@ import {
   isSingleWriter,
   needsMigration,
   type Service,
-} from '../../../model/service.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { areRivals, volumesOf } from '../../../model/volume.js';
-import type { ClusterState } from '../../state/state.js';
-import { findCrashLoop } from '../services/crash-loops.js';
-import { isAvailable, isSame, isWithin, observeAll, runsTheSame } from '../services/services.js';
+} from '../../../model/service.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { areRivals, volumesOf } from '../../../model/volume.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { findCrashLoop } from '../services/crash-loops.ts';
+import { isAvailable, isSame, isWithin, observeAll, runsTheSame } from '../services/services.ts';
 
 /** The plan of the application's deployment, if that deployment can still succeed. */
 export const findPlan = ({ deployments }: ClusterState, application = ''): DeploymentPlan | null =>

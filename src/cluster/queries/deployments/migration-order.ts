@@ -9,25 +9,25 @@
  * no service waits for the migration of another service, unless `dependsOn` says so.
  */
 
-import type { FormerService } from '../../../model/deployment.js';
+import type { FormerService } from '../../../model/deployment.ts';
 import {
   getVersion,
   isSingleWriter,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../../model/service.js';
+} from '../../../model/service.ts';
 import {
   hasAmounts,
   scaleAmounts,
   subtractAmounts,
-} from '../../../model/services/replica-places.js';
-import { formatNames } from '../../../model/text/counts.js';
-import { toAmounts } from '../../state/nodes/placement.js';
-import type { ClusterState } from '../../state/state.js';
-import { findFittingNodes } from '../services/preflights.js';
-import { isSame } from '../services/services.js';
-import { findLiveService, findPlan, writeSameData } from './deployments.js';
+} from '../../../model/services/replica-places.ts';
+import { formatNames } from '../../../model/text/counts.ts';
+import { toAmounts } from '../../state/nodes/placement.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { findFittingNodes } from '../services/preflights.ts';
+import { isSame } from '../services/services.ts';
+import { findLiveService, findPlan, writeSameData } from './deployments.ts';
 
 const MAX_NAMED_SERVICES = 10;
 

@@ -4,7 +4,7 @@
  * must stop first. It stops as late as possible, so that a failed migration causes no outage.
  */
 
-import type { DeploymentPlan } from '../../../model/deployment.js';
+import type { DeploymentPlan } from '../../../model/deployment.ts';
 import {
   getVersion,
   listPortKinds,
@@ -12,20 +12,20 @@ import {
   needsMigration,
   type Service,
   toInstanceSpec,
-} from '../../../model/service.js';
-import { joinsNetwork } from '../../../model/services/addresses.js';
-import { addUsage, canPlace, fitsLoad } from '../../state/nodes/placement.js';
-import { ALL_SERVICES } from '../../state/queues/paused.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { isSlowToStop } from '../services/draining.js';
-import { findFittingNodes, isPreflightRunning } from '../services/preflights.js';
+} from '../../../model/service.ts';
+import { joinsNetwork } from '../../../model/services/addresses.ts';
+import { addUsage, canPlace, fitsLoad } from '../../state/nodes/placement.ts';
+import { ALL_SERVICES } from '../../state/queues/paused.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { isSlowToStop } from '../services/draining.ts';
+import { findFittingNodes, isPreflightRunning } from '../services/preflights.ts';
 import {
   findAwaitedDependency,
   findAwaitedMigration,
   findBeforeRollout,
-} from '../services/rollout-gates.js';
-import { findEligibleNodes, getInstanceLoad, observeAll } from '../services/services.js';
-import { findLiveService, findPlan, isRolledOut, writeSameData } from './deployments.js';
+} from '../services/rollout-gates.ts';
+import { findEligibleNodes, getInstanceLoad, observeAll } from '../services/services.ts';
+import { findLiveService, findPlan, isRolledOut, writeSameData } from './deployments.ts';
 
 /** A rollout that has stood still for this long on full nodes is assumed to lack room. */
 const PATIENCE_MS = 5000;

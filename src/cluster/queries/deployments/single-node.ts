@@ -6,7 +6,7 @@
  * Rules: docs/guides/placement.md#when-a-replica-moves.
  */
 
-import type { NodeId } from '../../../model/ids.js';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   findSingleWriterMount,
   getVersion,
@@ -14,28 +14,28 @@ import {
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../../model/service.js';
+} from '../../../model/service.ts';
 import {
   type Amounts,
   addAmounts,
   maxAmounts,
   NO_AMOUNTS,
   scaleAmounts,
-} from '../../../model/services/replica-places.js';
-import { NO_VOLUMES, type TaskSpec } from '../../../model/task.js';
-import { withOptions } from '../../../model/tasks/spec.js';
-import { volumesOf } from '../../../model/volume.js';
+} from '../../../model/services/replica-places.ts';
+import { NO_VOLUMES, type TaskSpec } from '../../../model/task.ts';
+import { withOptions } from '../../../model/tasks/spec.ts';
+import { volumesOf } from '../../../model/volume.ts';
 import {
   getCapacity,
   getUsed,
   isSuitable,
   matches,
   toAmounts,
-} from '../../state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { findMissingFlag, isLeaving, isRuledOutByLabels } from '../services/services.js';
-import { listServiceVolumes, listTaskVolumes } from './applications.js';
-import { findPlan } from './deployments.js';
+} from '../../state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { findMissingFlag, isLeaving, isRuledOutByLabels } from '../services/services.ts';
+import { listServiceVolumes, listTaskVolumes } from './applications.ts';
+import { findPlan } from './deployments.ts';
 
 /** A service of the application, in its desired version. */
 type Member = Pick<ServiceVersion, 'settings' | 'template'>;

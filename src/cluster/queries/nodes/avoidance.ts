@@ -11,15 +11,15 @@
  * Reasons: docs/decisions/tasks.md#attempts.
  */
 
-import { type FailureRate, variantOf } from '../../../model/node.js';
+import { type FailureRate, variantOf } from '../../../model/node.ts';
 import {
   PLACEMENT_OPTIONS,
   type Resources,
   type Task,
   type TaskSpec,
-} from '../../../model/task.js';
-import { needsNewerWorker } from '../../../model/worker-features.js';
-import type { Requirements } from '../../state/entries.js';
+} from '../../../model/task.ts';
+import { needsNewerWorker } from '../../../model/worker-features.ts';
+import type { Requirements } from '../../state/entries.ts';
 import {
   type Candidates,
   describeWork,
@@ -29,13 +29,13 @@ import {
   isFailure,
   isSlowed,
   MIXED_WORK,
-} from '../../state/nodes/failure-rates.js';
-import { canPlace, isSuitable, NO_LOAD } from '../../state/nodes/placement.js';
-import { requirementsKey } from '../../state/queues/waiting-tasks.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { findRolloutExclusion } from '../services/probation.js';
-import { getInstanceLoad } from '../services/services.js';
-import { getLastAttemptHold } from '../tasks/last-attempts.js';
+} from '../../state/nodes/failure-rates.ts';
+import { canPlace, isSuitable, NO_LOAD } from '../../state/nodes/placement.ts';
+import { requirementsKey } from '../../state/queues/waiting-tasks.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { findRolloutExclusion } from '../services/probation.ts';
+import { getInstanceLoad } from '../services/services.ts';
+import { getLastAttemptHold } from '../tasks/last-attempts.ts';
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
 const OUTLIER = 1;

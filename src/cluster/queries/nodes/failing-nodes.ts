@@ -6,13 +6,13 @@
  * becomes degraded if it keeps failing.
  */
 
-import { canSee, isWithin, type Scope, scopeOf } from '../../../model/access/scope.js';
-import type { Task } from '../../../model/task.js';
-import { isStuck } from '../../../model/tasks/attempts.js';
-import type { SchedulingClass } from '../../state/entries.js';
-import { isDegraded, isSlowed } from '../../state/nodes/failure-rates.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { keepsLastAttempt } from './avoidance.js';
+import { canSee, isWithin, type Scope, scopeOf } from '../../../model/access/scope.ts';
+import type { Task } from '../../../model/task.ts';
+import { isStuck } from '../../../model/tasks/attempts.ts';
+import type { SchedulingClass } from '../../state/entries.ts';
+import { isDegraded, isSlowed } from '../../state/nodes/failure-rates.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { keepsLastAttempt } from './avoidance.ts';
 
 /**
  * `findFailingNodes` looks at this many classes, and at this many groups and priorities of each.

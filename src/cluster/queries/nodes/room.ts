@@ -1,7 +1,7 @@
 /* Counts how many more tasks of one kind a node could start. */
 
-import type { NodeEntry, NodeLoad, Requirements } from '../../state/entries.js';
-import { getCapacity, getKeptFrom, getUsed, toAmounts } from '../../state/nodes/placement.js';
+import type { NodeEntry, NodeLoad, Requirements } from '../../state/entries.ts';
+import { getCapacity, getKeptFrom, getUsed, toAmounts } from '../../state/nodes/placement.ts';
 
 /** How many such tasks fit into the free slots, CPU, memory, devices and volumes of the node. */
 export function countFitting(node: NodeEntry, task: Requirements, load: NodeLoad = node): number {

@@ -1,10 +1,10 @@
 /* How many starts the limits of one queue or group allow now, by the applied state alone. */
 
-import { getGroupLimits, type StartLimits } from '../../../model/queue.js';
-import { countAllowed } from '../../../model/queues/rate-limit.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry, QueueEntry } from '../../state/entries.js';
-import { countActive } from '../../state/queues/shared-limits.js';
+import { getGroupLimits, type StartLimits } from '../../../model/queue.ts';
+import { countAllowed } from '../../../model/queues/rate-limit.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { GroupEntry, QueueEntry } from '../../state/entries.ts';
+import { countActive } from '../../state/queues/shared-limits.ts';
 
 export interface Allowance {
   /** Infinity if there is no limit. */

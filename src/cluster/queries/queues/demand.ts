@@ -3,12 +3,12 @@
  * autoscaler adds up the demands, so the free part of a shared limit is divided among its queues.
  */
 
-import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry, QueueEntry } from '../../state/entries.js';
-import { isQueuePaused } from '../../state/queues/shared-limits.js';
-import { firstUngrouped } from '../../state/queues/start-order.js';
-import type { ClusterState } from '../../state/state.js';
-import { findGroupAllowance, findQueueAllowance } from './allowance.js';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { GroupEntry, QueueEntry } from '../../state/entries.ts';
+import { isQueuePaused } from '../../state/queues/shared-limits.ts';
+import { firstUngrouped } from '../../state/queues/start-order.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { findGroupAllowance, findQueueAllowance } from './allowance.ts';
 
 /** Bounds the work for one queue. The due tasks of further groups count as if they could start. */
 const MAX_COUNTED_GROUPS = 10_000;

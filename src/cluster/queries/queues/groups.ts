@@ -3,11 +3,11 @@
  * *lane* of due tasks for each scheduling class.
  */
 
-import type { Task } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry, QueueEntry } from '../../state/entries.js';
-import { dueSinceMs } from '../../state/queues/waiting-tasks.js';
-import type { ClusterState } from '../../state/state.js';
+import type { Task } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { GroupEntry, QueueEntry } from '../../state/entries.ts';
+import { dueSinceMs } from '../../state/queues/waiting-tasks.ts';
+import type { ClusterState } from '../../state/state.ts';
 
 /** The most due tasks of one group that are searched for its longest wait. */
 export const MAX_SEARCHED_TASKS = 1000;

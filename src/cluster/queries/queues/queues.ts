@@ -3,13 +3,13 @@
  * *scheduling class* holds the tasks of a queue that need the same from a node.
  */
 
-import { toWallTime } from '../../../model/dates.js';
-import { PENDING_REASONS, type PendingReason, QUEUE_SETTINGS } from '../../../model/queue.js';
-import type { HaltEntry, QueueEntry } from '../../state/entries.js';
-import { ALL_SERVICES, ALL_TASKS } from '../../state/queues/paused.js';
-import { isQueuePaused } from '../../state/queues/shared-limits.js';
-import type { ClusterState } from '../../state/state.js';
-import { type CauseContext, divideBacklog } from './wait-causes.js';
+import { toWallTime } from '../../../model/dates.ts';
+import { PENDING_REASONS, type PendingReason, QUEUE_SETTINGS } from '../../../model/queue.ts';
+import type { HaltEntry, QueueEntry } from '../../state/entries.ts';
+import { ALL_SERVICES, ALL_TASKS } from '../../state/queues/paused.ts';
+import { isQueuePaused } from '../../state/queues/shared-limits.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { type CauseContext, divideBacklog } from './wait-causes.ts';
 
 /** The queues that have settings, a pause or tasks. */
 export function collectQueueNames({ queues, paused, finished }: ClusterState): Set<string> {

@@ -15,19 +15,19 @@
  * of one group in one class.
  */
 
-import { hasGroupLimits, type PendingReason } from '../../../model/queue.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry, QueueEntry, SchedulingClass, TaskEntry } from '../../state/entries.js';
-import { nameGroupLimit } from '../../state/queues/groups.js';
+import { hasGroupLimits, type PendingReason } from '../../../model/queue.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { GroupEntry, QueueEntry, SchedulingClass, TaskEntry } from '../../state/entries.ts';
+import { nameGroupLimit } from '../../state/queues/groups.ts';
 import {
   findGroupBlocker,
   findQueueBlocker,
   findStartBlocker,
   type StartBlocker,
-} from '../../state/queues/start-blockers.js';
-import type { ClusterState } from '../../state/state.js';
-import { getNodeReason } from '../nodes/avoidance.js';
-import { findGroupAllowance, findQueueAllowance } from './allowance.js';
+} from '../../state/queues/start-blockers.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { getNodeReason } from '../nodes/avoidance.ts';
+import { findGroupAllowance, findQueueAllowance } from './allowance.ts';
 
 export interface WaitCause extends Omit<StartBlocker, 'reason' | 'limit'> {
   readonly reason: PendingReason;

@@ -8,8 +8,8 @@
  * `referenceUpdate` records its latest turn.
  */
 
-import { toLocalName } from '../../../model/application.js';
-import type { NodeId } from '../../../model/ids.js';
+import { toLocalName } from '../../../model/application.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   asRunning,
   getVersion,
@@ -18,7 +18,7 @@ import {
   isReachable,
   type Service,
   type ServiceVersion,
-} from '../../../model/service.js';
+} from '../../../model/service.ts';
 import {
   formatReference,
   type HostEntry,
@@ -26,10 +26,10 @@ import {
   joinsNetwork,
   type ReferenceUpdate,
   type ServiceReference,
-} from '../../../model/services/addresses.js';
-import type { ClusterState } from '../../state/state.js';
-import { findReplicaNode } from './replica-places.js';
-import { isFullyAvailable, observeAll } from './services.js';
+} from '../../../model/services/addresses.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { findReplicaNode } from './replica-places.ts';
+import { isFullyAvailable, observeAll } from './services.ts';
 
 interface Location {
   readonly nodeId: NodeId;

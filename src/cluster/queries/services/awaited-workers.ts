@@ -6,9 +6,9 @@
  *
  * Reasons: docs/decisions/services.md#waiting-for-a-worker.
  */
-import { getVersion, type Instance, isJudged, type Service } from '../../../model/service.js';
-import type { ClusterState } from '../../state/state.js';
-import { listVersionHandlers } from './instance-workers.js';
+import { getVersion, type Instance, isJudged, type Service } from '../../../model/service.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { listVersionHandlers } from './instance-workers.ts';
 
 /** Bounds the record of a service. Further handlers are not remembered. */
 const MAX_PREVIOUS_HANDLERS = 1000;

@@ -1,7 +1,7 @@
 /* When a version of a service keeps crashing. The alert and the planner of updates share this rule. */
 
-import type { InstanceFailure, Service } from '../../../model/service.js';
-import type { ClusterTime } from '../../../model/time.js';
+import type { InstanceFailure, Service } from '../../../model/service.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 
 export const CRASH_LOOP_CRASHES = 3;
 export const CRASH_LOOP_WINDOW_MS = 600_000;

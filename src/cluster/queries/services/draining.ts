@@ -8,8 +8,8 @@
  * to it. Reasons: docs/decisions/services.md#draining-instances.
  */
 
-import { getVersion, mustRunAlone, type Service } from '../../../model/service.js';
-import type { ObservedInstance } from './services.js';
+import { getVersion, mustRunAlone, type Service } from '../../../model/service.ts';
+import type { ObservedInstance } from './services.ts';
 
 /** Most programs end within this time after their stop signal, so a rollout still waits for them. */
 const PROMPT_EXIT_MS = 3000;

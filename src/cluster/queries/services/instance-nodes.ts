@@ -3,10 +3,10 @@
  * machine is rebooted, the replacement is another instance with another node, and `mailer-17` never
  * returns. Listing that node as lost would be a false alarm, which could hide a real loss.
  */
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { findFinished, type RecordLookup } from '../../state/tasks/finished.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { findFinished, type RecordLookup } from '../../state/tasks/finished.ts';
 
 /** What a worker appends to its name: the number of a further copy, or its key after a conflict. */
 const NAME_SUFFIXES = ['', '-\\d+', '-[0-9a-f]{8}'];

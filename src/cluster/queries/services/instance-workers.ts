@@ -4,10 +4,10 @@
  * contain several workers. manager/keys/instance-proof.ts keeps other workers from naming it.
  */
 
-import { inScope, toScope } from '../../../model/access/scope.js';
-import type { Node } from '../../../model/node.js';
-import type { Instance, Service } from '../../../model/service.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
+import { inScope, toScope } from '../../../model/access/scope.ts';
+import type { Node } from '../../../model/node.ts';
+import type { Instance, Service } from '../../../model/service.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
 
 /** The instance in which the node's worker runs, unless that instance has ended. PERF: O(1). */
 export function findInstanceOf(

@@ -3,9 +3,9 @@
  * the service was down before, the update is a repair, and the outage lasts until the repair works.
  * The old instances are soon deleted, so a rollout records at its start whether it is a repair.
  */
-import { getVersion, type Service } from '../../../model/service.js';
-import type { ClusterState } from '../../state/state.js';
-import { countDesired, isAvailable, observeAll } from './services.js';
+import { getVersion, type Service } from '../../../model/service.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { countDesired, isAvailable, observeAll } from './services.ts';
 
 /** Whether the service is down, for another reason than an update that is going as planned. */
 export function isInOutage(state: ClusterState, id: string): boolean {

@@ -11,7 +11,7 @@
  *    has at most one. commands/services/preflights.ts carries out the plan.
  */
 
-import type { NodeId } from '../../../model/ids.js';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   getDataNodeIds,
   getVersion,
@@ -23,10 +23,10 @@ import {
   type ServiceVersion,
   stopsFirst,
   toInstanceSpec,
-} from '../../../model/service.js';
-import { shell } from '../../../model/text/shell.js';
-import { canPlace } from '../../state/nodes/placement.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
+} from '../../../model/service.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { canPlace } from '../../state/nodes/placement.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.ts';
 import {
   findOpenNodes,
   fitsLater,
@@ -35,7 +35,7 @@ import {
   isRuledOutByLabels,
   type ObservedInstance,
   observeAll,
-} from './services.js';
+} from './services.ts';
 
 /** Bounds the pulls that one service asks of its registry at once, and the size of one change. */
 const MAX_UNFINISHED = 32;

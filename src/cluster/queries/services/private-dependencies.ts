@@ -4,18 +4,18 @@
  * `web`. This file finds such dependencies (docs/guides/networks.md#across-nodes).
  */
 
-import { toLocalName } from '../../../model/application.js';
-import type { NodeId } from '../../../model/ids.js';
+import { toLocalName } from '../../../model/application.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   getVersion,
   type InstanceTemplate,
   isReachable,
   type Service,
-} from '../../../model/service.js';
-import { joinsNetwork } from '../../../model/services/addresses.js';
-import type { ContainerRun } from '../../../model/task.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import type { ClusterState } from '../../state/state.js';
+} from '../../../model/service.ts';
+import { joinsNetwork } from '../../../model/services/addresses.ts';
+import type { ContainerRun } from '../../../model/task.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import type { ClusterState } from '../../state/state.ts';
 
 /** `db:5432`, but not the end of `example.com:80`, or the login in `user:1234@db`. */
 const HOST_WITH_PORT = /(?<![\w.-])[\w-]{1,63}:\d{1,5}(?![\w.@])/;

@@ -14,15 +14,15 @@
  * PERF: outside a rollout, `services.onProbation` is empty, and no function here looks further.
  */
 
-import type { NodeId } from '../../../model/ids.js';
-import { variantOf } from '../../../model/node.js';
+import type { NodeId } from '../../../model/ids.ts';
+import { variantOf } from '../../../model/node.ts';
 import {
   findCurrentProbation,
   getWarmUpMs,
   isJudged,
   isRollingOut,
   type Service,
-} from '../../../model/service.js';
+} from '../../../model/service.ts';
 import {
   getLatestWaitEnd,
   getTally,
@@ -34,18 +34,18 @@ import {
   type Probation,
   type Tally,
   type TallyKey,
-} from '../../../model/services/probation.js';
-import { type Attempt, handlerOf, type Task, type TaskSpec } from '../../../model/task.js';
-import { isFailure } from '../../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { hasRule } from '../../../model/versions.js';
-import { needsNewerWorker } from '../../../model/worker-features.js';
-import { canEverFit } from '../../state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { hashString } from '../../state/util/id-hash.js';
-import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.js';
-import { observe } from './services.js';
-import { isOnStandby } from './standby-workers.js';
+} from '../../../model/services/probation.ts';
+import { type Attempt, handlerOf, type Task, type TaskSpec } from '../../../model/task.ts';
+import { isFailure } from '../../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { needsNewerWorker } from '../../../model/worker-features.ts';
+import { canEverFit } from '../../state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { hashString } from '../../state/util/id-hash.ts';
+import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.ts';
+import { observe } from './services.ts';
+import { isOnStandby } from './standby-workers.ts';
 
 /** The scheduler also plans tasks whose submit has yet to be applied. */
 type PlannedTask = TaskSpec & Pick<Task, 'status'>;

@@ -27,7 +27,7 @@
  * Reasons: docs/decisions/services.md#places.
  */
 
-import type { NodeId } from '../../../model/ids.js';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   findFallback,
   getDataNodeIds,
@@ -36,7 +36,7 @@ import {
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../../model/service.js';
+} from '../../../model/service.ts';
 import {
   type Amounts,
   hasAmounts,
@@ -45,8 +45,8 @@ import {
   type ReplicaPlaces,
   scaleAmounts,
   subtractAmounts,
-} from '../../../model/services/replica-places.js';
-import type { TaskSpec } from '../../../model/task.js';
+} from '../../../model/services/replica-places.ts';
+import type { TaskSpec } from '../../../model/task.ts';
 import {
   canPlace,
   getCapacity,
@@ -54,10 +54,10 @@ import {
   matches,
   sumKept,
   toAmounts,
-} from '../../state/nodes/placement.js';
-import { sumInstances } from '../../state/services/reserved-room.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { getInstanceLoad, isLeaving, type ObservedInstance, observeAll } from './services.js';
+} from '../../state/nodes/placement.ts';
+import { sumInstances } from '../../state/services/reserved-room.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { getInstanceLoad, isLeaving, type ObservedInstance, observeAll } from './services.ts';
 
 /** A replica may move to another node once this many of its replacements have failed in a row. */
 const MAX_RESTARTS_IN_PLACE = 2;

@@ -9,18 +9,18 @@
  *    that the deployment prunes. A version without a migration has its preflights after this wait.
  */
 
-import { getVersion, needsMigration, type Service } from '../../../model/service.js';
-import { shell } from '../../../model/text/shell.js';
-import type { ClusterState, TaskEntry } from '../../state/state.js';
-import { findLiveService, findPlan, isAboutToReturn } from '../deployments/deployments.js';
-import { findUnresolved } from './addresses.js';
+import { getVersion, needsMigration, type Service } from '../../../model/service.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { ClusterState, TaskEntry } from '../../state/state.ts';
+import { findLiveService, findPlan, isAboutToReturn } from '../deployments/deployments.ts';
+import { findUnresolved } from './addresses.ts';
 import {
   describePreflight,
   findFittingNodes,
   listUncheckedNodes,
   planPreflights,
-} from './preflights.js';
-import { observe } from './services.js';
+} from './preflights.ts';
+import { observe } from './services.ts';
 
 /** The service's `beforeRollout` task if it is unfinished. It may be that of an earlier version. */
 export function findBeforeRollout({ tasks }: ClusterState, service: Service): TaskEntry | null {

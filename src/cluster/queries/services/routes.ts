@@ -22,7 +22,7 @@
  * Reasons: docs/decisions/services.md#routes.
  */
 
-import { getVersion, type Service } from '../../../model/service.js';
+import { getVersion, type Service } from '../../../model/service.ts';
 import {
   findInvalidText,
   listMatches,
@@ -31,9 +31,9 @@ import {
   type ServiceRoute,
   toggleRootPrefix,
   withoutRootPrefix,
-} from '../../../model/services/route.js';
-import type { ClusterState } from '../../state/state.js';
-import { observeAll, selectListed } from './services.js';
+} from '../../../model/services/route.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { observeAll, selectListed } from './services.ts';
 
 /** The default entry point of deploy/traefik/traefik.yaml. */
 const SHIPPED_ENTRY_POINT = 'websecure';

@@ -8,16 +8,16 @@ import {
   listChangedPins,
   listSecretIds,
   type SecretPins,
-} from '../../../model/secret.js';
+} from '../../../model/secret.ts';
 import {
   getVersion,
   type InstanceTemplate,
   type Service,
   type ServiceVersion,
-} from '../../../model/service.js';
-import type { ClusterState } from '../../state/state.js';
-import { listFormerVersions, listPendingSchedules } from '../deployments/deployments.js';
-import { isSame } from './services.js';
+} from '../../../model/service.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { listFormerVersions, listPendingSchedules } from '../deployments/deployments.ts';
+import { isSame } from './services.ts';
 
 /**
  * The pins for a new version with this template. A secret keeps its pin if `kept` has one, and

@@ -4,9 +4,9 @@
  * *global*, and has one instance on each eligible node.
  */
 
-import type { NodeId } from '../../../model/ids.js';
-import { formatUserFlags } from '../../../model/options/run.js';
-import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
+import type { NodeId } from '../../../model/ids.ts';
+import { formatUserFlags } from '../../../model/options/run.ts';
+import { findMissingUlimitFlag } from '../../../model/options/ulimits.ts';
 import {
   asRunning,
   getVersion,
@@ -19,15 +19,15 @@ import {
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../../model/service.js';
-import { findLocalImage } from '../../../model/services/local-images.js';
-import type { Json, Task, TaskSpec } from '../../../model/task.js';
-import { getStopCause } from '../../../model/tasks/attempts.js';
-import { shell } from '../../../model/text/shell.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { volumesOf } from '../../../model/volume.js';
-import { sameJson } from '../../codec/json.js';
-import type { NodeLoad } from '../../state/entries.js';
+} from '../../../model/service.ts';
+import { findLocalImage } from '../../../model/services/local-images.ts';
+import type { Json, Task, TaskSpec } from '../../../model/task.ts';
+import { getStopCause } from '../../../model/tasks/attempts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { volumesOf } from '../../../model/volume.ts';
+import { sameJson } from '../../codec/json.ts';
+import type { NodeLoad } from '../../state/entries.ts';
 import {
   addUsage,
   canPlace,
@@ -36,9 +36,9 @@ import {
   isOffApplicationNode,
   isSuitable,
   satisfiesAll,
-} from '../../state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { awaitsWorker, expectsWorker } from './awaited-workers.js';
+} from '../../state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { awaitsWorker, expectsWorker } from './awaited-workers.ts';
 
 /** An instance with what follows from its task. */
 export interface ObservedInstance {

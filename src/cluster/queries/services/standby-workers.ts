@@ -12,10 +12,10 @@
  * docs/decisions/services.md#deployments.
  */
 
-import { type Instance, isGoingBack, type Service } from '../../../model/service.js';
-import type { ClusterState } from '../../state/state.js';
-import { isSlowToStop } from './draining.js';
-import { observeAll } from './services.js';
+import { type Instance, isGoingBack, type Service } from '../../../model/service.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { isSlowToStop } from './draining.ts';
+import { observeAll } from './services.ts';
 
 /** An instance that has been pending for this long may need the room of the worker on standby. */
 const MAX_PENDING_MS = 5000;

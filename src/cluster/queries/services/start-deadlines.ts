@@ -6,9 +6,9 @@ import {
   PROVEN_START_MS,
   type Service,
   type ServiceVersion,
-} from '../../../model/service.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
-import { isLeaving, observeAll, runsTheSame } from './services.js';
+} from '../../../model/service.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
+import { isLeaving, observeAll, runsTheSame } from './services.ts';
 
 /** Keeps the deadline a safe integer. */
 const MAX_DOUBLINGS = 16;

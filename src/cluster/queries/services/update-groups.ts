@@ -4,9 +4,9 @@
  * A new version is *held* while it waits for its rollout to begin. `hold.previous` is the version
  * that keeps running in the meantime, and is null if the held version is the service's first.
  */
-import { getVersion, type Service } from '../../../model/service.js';
-import type { ClusterState } from '../../state/state.js';
-import { isFullyAvailable } from './services.js';
+import { getVersion, type Service } from '../../../model/service.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { isFullyAvailable } from './services.ts';
 
 /**
  * The other services in this service's update group. The desired version decides the group, even

@@ -1,6 +1,6 @@
-import type { ClusterTime } from '../../../model/time.js';
-import { ALL_SERVICES } from '../../state/queues/paused.js';
-import type { ClusterState } from '../../state/state.js';
+import type { ClusterTime } from '../../../model/time.ts';
+import { ALL_SERVICES } from '../../state/queues/paused.ts';
+import type { ClusterState } from '../../state/state.ts';
 
 /**
  * When the next sleep, backoff or wait for a signal runs out, or Infinity if none will.

@@ -4,21 +4,21 @@
  * is the parent task.
  */
 
-import type { TaskId } from '../../../model/ids.js';
+import type { TaskId } from '../../../model/ids.ts';
 import {
   type CheckpointValue,
   type HistoryEntry,
   type HistoryPage,
   isLongHistory,
-} from '../../../model/steps/history.js';
-import { measureName } from '../../../model/steps/names.js';
-import { hasIrreversibleWork } from '../../../model/steps/undo.js';
-import type { Attempt, Task } from '../../../model/task.js';
-import { hasBegun, hasHistory } from '../../../model/tasks/attempts.js';
-import { compressedBytes } from '../../../model/tasks/payload-size.js';
-import type { ClusterState, TaskEntry } from '../../state/state.js';
-import { findRow, headerOf, readEntry, readRow, readRowName } from '../../state/steps/records.js';
-import { findTaskOrRemains, listMembers, type Reader, resultView } from '../workflows/workflows.js';
+} from '../../../model/steps/history.ts';
+import { measureName } from '../../../model/steps/names.ts';
+import { hasIrreversibleWork } from '../../../model/steps/undo.ts';
+import type { Attempt, Task } from '../../../model/task.ts';
+import { hasBegun, hasHistory } from '../../../model/tasks/attempts.ts';
+import { compressedBytes } from '../../../model/tasks/payload-size.ts';
+import type { ClusterState, TaskEntry } from '../../state/state.ts';
+import { findRow, headerOf, readEntry, readRow, readRowName } from '../../state/steps/records.ts';
+import { findTaskOrRemains, listMembers, type Reader, resultView } from '../workflows/workflows.ts';
 
 /**
  * The unfinished workflows of a task's children. Workflows that are older than the task are left

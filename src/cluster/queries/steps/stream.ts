@@ -6,19 +6,19 @@
  * one *part*. When a step is retried, the chunks of its earlier tries become *obsolete*, and
  * readers skip them.
  */
-import type { HistoryHeader } from '../../../model/steps/stored-history.js';
+import type { HistoryHeader } from '../../../model/steps/stored-history.ts';
 import {
   countPositions,
   EMPTY_STREAM,
   type Segment,
   type StoredSegment,
   type StreamedTry,
-} from '../../../model/steps/stream.js';
-import { measureSegments } from '../../../model/steps/stream-size.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { countRows, findRow, rowKey } from '../../state/steps/records.js';
-import type { Decoded } from '../../state/tasks/payloads.js';
-import type { Reader } from '../workflows/workflows.js';
+} from '../../../model/steps/stream.ts';
+import { measureSegments } from '../../../model/steps/stream-size.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { countRows, findRow, rowKey } from '../../state/steps/records.ts';
+import type { Decoded } from '../../state/tasks/payloads.ts';
+import type { Reader } from '../workflows/workflows.ts';
 
 /** What reading a part counts towards a limit of work, even if the part is empty. */
 export const PART_READ_BYTES = 256;

@@ -2,13 +2,13 @@
  * A task whose undoing is outstanding will be replayed, perhaps weeks later. If its handler reads the
  * results of its dependencies, the replay needs those results to reach the undos.
  */
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { hasRule } from '../../../model/versions.js';
-import { dependencyId } from '../../../model/workflow.js';
-import { findFinished } from '../../state/tasks/finished.js';
-import { findTaskOrRemains, type Reader } from '../workflows/workflows.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { dependencyId } from '../../../model/workflow.ts';
+import { findFinished } from '../../state/tasks/finished.ts';
+import { findTaskOrRemains, type Reader } from '../workflows/workflows.ts';
 
 type Links = Task['own']['links'];
 

@@ -1,14 +1,14 @@
 /* Shows the history of a task to users: its steps, waits, checkpoint values and unused signals. */
 
-import { toWallTime } from '../../../model/dates.js';
-import { isWait, type VIEW_KINDS } from '../../../model/steps/history.js';
-import type { HistoryHeader } from '../../../model/steps/stored-history.js';
-import type { Task } from '../../../model/task.js';
-import type { SerializedValue } from '../../../model/tasks/payload.js';
-import { plainBytes } from '../../../model/tasks/payload-size.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { headerOf, readEntry, readRow } from '../../state/steps/records.js';
-import type { Reader } from '../workflows/workflows.js';
+import { toWallTime } from '../../../model/dates.ts';
+import { isWait, type VIEW_KINDS } from '../../../model/steps/history.ts';
+import type { HistoryHeader } from '../../../model/steps/stored-history.ts';
+import type { Task } from '../../../model/task.ts';
+import type { SerializedValue } from '../../../model/tasks/payload.ts';
+import { plainBytes } from '../../../model/tasks/payload-size.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { headerOf, readEntry, readRow } from '../../state/steps/records.ts';
+import type { Reader } from '../workflows/workflows.ts';
 
 /** A CheckpointView (src/protocol) in cluster time, without its empty fields. */
 interface Row {

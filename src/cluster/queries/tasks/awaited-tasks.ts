@@ -1,8 +1,8 @@
-import type { TaskId } from '../../../model/ids.js';
-import { isInOrderedGroup } from '../../state/queues/table.js';
-import type { ClusterState } from '../../state/state.js';
-import type { GraphNode } from '../../state/workflows/graph-node.js';
-import { listOpenChildren } from '../steps/history.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { isInOrderedGroup } from '../../state/queues/table.ts';
+import type { ClusterState } from '../../state/state.ts';
+import type { GraphNode } from '../../state/workflows/graph-node.ts';
+import { listOpenChildren } from '../steps/history.ts';
 
 /** More than the edges and elements of the largest workflow. */
 const MAX_VISITS = 250_000;

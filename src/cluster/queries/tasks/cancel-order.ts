@@ -16,13 +16,13 @@
  * names the task's workflow, and that workflow's `owner` is the handler.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { isInOrderedGroup } from '../../state/queues/table.js';
-import type { ClusterState, TaskEntry } from '../../state/state.js';
-import { scopedKey } from '../../state/tasks/unique-keys.js';
-import type { WorkflowEntry } from '../../state/workflows/graph-node.js';
-import { listOpenChildren } from '../steps/history.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { isInOrderedGroup } from '../../state/queues/table.ts';
+import type { ClusterState, TaskEntry } from '../../state/state.ts';
+import { scopedKey } from '../../state/tasks/unique-keys.ts';
+import type { WorkflowEntry } from '../../state/workflows/graph-node.ts';
+import { listOpenChildren } from '../steps/history.ts';
 
 /** Ranks beyond those of all priorities. */
 const FIRST = Number.MIN_SAFE_INTEGER;

@@ -1,6 +1,6 @@
-import type { Task } from '../../../model/task.js';
-import type { ClusterState } from '../../state/state.js';
-import { getStop } from '../../state/workflows/graph-node.js';
+import type { Task } from '../../../model/task.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { getStop } from '../../state/workflows/graph-node.ts';
 
 /**
  * Whether a cancel is on its way to end this unfinished task. The task can still succeed if its

@@ -1,9 +1,9 @@
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { getCause } from '../../../model/workflow.js';
-import { findHead, OR_NEWER, readPack } from '../../state/tasks/finished.js';
-import { causeHash, hasHash } from '../../state/tasks/pack-header.js';
-import type { Reader } from '../workflows/workflows.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { getCause } from '../../../model/workflow.ts';
+import { findHead, OR_NEWER, readPack } from '../../state/tasks/finished.ts';
+import { causeHash, hasHash } from '../../state/tasks/pack-header.ts';
+import type { Reader } from '../workflows/workflows.ts';
 
 const MAX_READ_PACKS = 16;
 

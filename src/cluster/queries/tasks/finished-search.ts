@@ -18,15 +18,15 @@
  * such a string is a plain copy, and searching it needs no call into Node.js for each line.
  */
 
-import { canSee, EVERYTHING, inScope } from '../../../model/access/scope.js';
-import type { FullTask } from '../../../model/task.js';
-import { listStoredWords } from '../../../model/tasks/error-text.js';
-import { matchesKind } from '../../../model/tasks/kind.js';
-import { foldCase } from '../../../model/text/fold-case.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { REFERENCE_MARK } from '../../codec/payload.js';
-import { type FinishedTasks, type RecordLookup, readPackIf } from '../../state/tasks/finished.js';
-import type { FinishedPack } from '../../state/tasks/finished-pack.js';
+import { canSee, EVERYTHING, inScope } from '../../../model/access/scope.ts';
+import type { FullTask } from '../../../model/task.ts';
+import { listStoredWords } from '../../../model/tasks/error-text.ts';
+import { matchesKind } from '../../../model/tasks/kind.ts';
+import { foldCase } from '../../../model/text/fold-case.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { REFERENCE_MARK } from '../../codec/payload.ts';
+import { type FinishedTasks, type RecordLookup, readPackIf } from '../../state/tasks/finished.ts';
+import type { FinishedPack } from '../../state/tasks/finished-pack.ts';
 import {
   handlerHash,
   hasHash,
@@ -37,8 +37,8 @@ import {
   type SlotGroup,
   toShortHash,
   uniqueKeyHash,
-} from '../../state/tasks/pack-header.js';
-import { compactJson, escapeForJson, type TaskQuery } from './list.js';
+} from '../../state/tasks/pack-header.ts';
+import { compactJson, escapeForJson, type TaskQuery } from './list.ts';
 
 type KindAndQueue = Pick<SlotGroup, 'kind' | 'queue'>;
 

@@ -4,15 +4,15 @@
  * on finished tasks, new successes would vanish at once, and a repeated id would run twice.
  */
 
-import { toSchedulingQueue } from '../../../model/queue.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { workflowOf } from '../../../model/workflow.js';
-import { getQueueSettings } from '../../state/queues/table.js';
-import type { ClusterState } from '../../state/state.js';
-import { type OutcomeCounts, readPack, type Slot } from '../../state/tasks/finished.js';
-import { getCountedSlot, headBytes, type SlotGroup } from '../../state/tasks/pack-header.js';
-import type { Reader } from '../workflows/workflows.js';
+import { toSchedulingQueue } from '../../../model/queue.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { workflowOf } from '../../../model/workflow.ts';
+import { getQueueSettings } from '../../state/queues/table.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { type OutcomeCounts, readPack, type Slot } from '../../state/tasks/finished.ts';
+import { getCountedSlot, headBytes, type SlotGroup } from '../../state/tasks/pack-header.ts';
+import type { Reader } from '../workflows/workflows.ts';
 
 const lacksRetention = ({ queues }: ClusterState, queue: string): boolean =>
   getQueueSettings(queues, queue).retention.failed === null;

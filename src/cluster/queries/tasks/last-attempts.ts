@@ -9,18 +9,18 @@
  * had begun before its failures.
  */
 
-import type { FailureRate } from '../../../model/node.js';
-import type { Attempt, Task } from '../../../model/task.js';
-import { attemptLimit } from '../../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../../model/time.js';
+import type { FailureRate } from '../../../model/node.ts';
+import type { Attempt, Task } from '../../../model/task.ts';
+import { attemptLimit } from '../../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 import {
   describeWork,
   failsMost,
   findOutlier,
   isFailure,
   isSlowed,
-} from '../../state/nodes/failure-rates.js';
-import type { ClusterState, NodeEntry } from '../../state/state.js';
+} from '../../state/nodes/failure-rates.ts';
+import type { ClusterState, NodeEntry } from '../../state/state.ts';
 
 /** The longest wait while the peers complete nothing of the backlog. */
 const MAX_HOLD_MS = 3_600_000;

@@ -3,20 +3,20 @@
  * list first tries an index in memory, and skips the packs that cannot match (finished-search.ts).
  */
 
-import { canSee, inScope, type Scope } from '../../../model/access/scope.js';
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
-import { getUndoState, type UndoState } from '../../../model/steps/undo.js';
-import { FINISHED, type FullTask, type Task, type TaskState } from '../../../model/task.js';
-import { isAtMostOnce } from '../../../model/tasks/attempts.js';
-import { formatErrorChain } from '../../../model/tasks/error-text.js';
-import { type KindFilter, matchesKind } from '../../../model/tasks/kind.js';
-import type { Payload, StoredValue } from '../../../model/tasks/payload.js';
-import { foldCase } from '../../../model/text/fold-case.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { countLeading } from '../../../model/util/binary-search.js';
-import type { ClusterState } from '../../state/state.js';
-import { readTexts, type TextReader } from '../../state/tasks/inputs-on-disk.js';
+import { canSee, inScope, type Scope } from '../../../model/access/scope.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
+import { getUndoState, type UndoState } from '../../../model/steps/undo.ts';
+import { FINISHED, type FullTask, type Task, type TaskState } from '../../../model/task.ts';
+import { isAtMostOnce } from '../../../model/tasks/attempts.ts';
+import { formatErrorChain } from '../../../model/tasks/error-text.ts';
+import { type KindFilter, matchesKind } from '../../../model/tasks/kind.ts';
+import type { Payload, StoredValue } from '../../../model/tasks/payload.ts';
+import { foldCase } from '../../../model/text/fold-case.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { countLeading } from '../../../model/util/binary-search.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { readTexts, type TextReader } from '../../state/tasks/inputs-on-disk.ts';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {

@@ -1,17 +1,17 @@
 /* Which work may stop which jobs (commands/tasks/preemption.ts). */
 
-import type { Task, TaskSpec } from '../../../model/task.js';
-import { getStopCause, isAtMostOnce } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { MAX_PREEMPTIONS } from '../../../model/tasks/preemption.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { NodeEntry, NodeLoad, TaskEntry } from '../../state/entries.js';
-import { addUsage, copyLoad } from '../../state/nodes/placement.js';
-import { findStartBlocker } from '../../state/queues/start-blockers.js';
-import { findKeptRoom } from '../../state/services/reserved-room.js';
-import type { ClusterState } from '../../state/state.js';
-import { isOverdue } from '../../state/tasks/deadlines.js';
-import { countDesired, observeAll } from '../services/services.js';
+import type { Task, TaskSpec } from '../../../model/task.ts';
+import { getStopCause, isAtMostOnce } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { MAX_PREEMPTIONS } from '../../../model/tasks/preemption.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { NodeEntry, NodeLoad, TaskEntry } from '../../state/entries.ts';
+import { addUsage, copyLoad } from '../../state/nodes/placement.ts';
+import { findStartBlocker } from '../../state/queues/start-blockers.ts';
+import { findKeptRoom } from '../../state/services/reserved-room.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { isOverdue } from '../../state/tasks/deadlines.ts';
+import { countDesired, observeAll } from '../services/services.ts';
 
 /** Decides which of two tasks gets a node first. An instance outranks every priority. */
 export const rankOf = ({

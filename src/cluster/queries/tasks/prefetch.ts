@@ -5,20 +5,20 @@
  * (docs/guides/placement.md#prefetching).
  */
 
-import { getGroupLimits, queueOf } from '../../../model/queue.js';
-import { NO_DEVICES, type Task, type TaskSpec } from '../../../model/task.js';
-import { countLosses, mayRunAgain } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import { MAX_PREFETCHED_TASKS, PREFETCH_FEATURE } from '../../../model/tasks/prefetch.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { workflowOf } from '../../../model/workflow.js';
-import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../../state/entries.js';
-import { findOutlier } from '../../state/nodes/failure-rates.js';
-import { canPlace } from '../../state/nodes/placement.js';
-import { isInPausedGroup } from '../../state/queues/groups.js';
-import { findQueueBlocker } from '../../state/queues/start-blockers.js';
-import { getQueueSettings } from '../../state/queues/table.js';
-import type { ClusterState } from '../../state/state.js';
+import { getGroupLimits, queueOf } from '../../../model/queue.ts';
+import { NO_DEVICES, type Task, type TaskSpec } from '../../../model/task.ts';
+import { countLosses, mayRunAgain } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import { MAX_PREFETCHED_TASKS, PREFETCH_FEATURE } from '../../../model/tasks/prefetch.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { workflowOf } from '../../../model/workflow.ts';
+import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../../state/entries.ts';
+import { findOutlier } from '../../state/nodes/failure-rates.ts';
+import { canPlace } from '../../state/nodes/placement.ts';
+import { isInPausedGroup } from '../../state/queues/groups.ts';
+import { findQueueBlocker } from '../../state/queues/start-blockers.ts';
+import { getQueueSettings } from '../../state/queues/table.ts';
+import type { ClusterState } from '../../state/state.ts';
 
 /**
  * A task with a nearer deadline is not prefetched, so that the wait on a worker cannot cross it.

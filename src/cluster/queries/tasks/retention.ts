@@ -6,10 +6,10 @@
  * A head has one *group* for each combination of kind, queue and state in its pack.
  */
 
-import { type ClockSegment, downtimeSince } from '../../../model/dates.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { isKeptByHalt } from '../../state/queues/ordered-groups.js';
-import type { ClusterState } from '../../state/state.js';
+import { type ClockSegment, downtimeSince } from '../../../model/dates.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { isKeptByHalt } from '../../state/queues/ordered-groups.ts';
+import type { ClusterState } from '../../state/state.ts';
 import {
   findHead,
   OR_NEWER,
@@ -19,8 +19,8 @@ import {
   Slot,
   sumOutcomes,
   UNTIL_UNDONE,
-} from '../../state/tasks/finished.js';
-import type { SlotGroup } from '../../state/tasks/pack-header.js';
+} from '../../state/tasks/finished.ts';
+import type { SlotGroup } from '../../state/tasks/pack-header.ts';
 
 /** Limits for one command, because selecting and applying block the event loop. */
 export const MAX_PURGED_TASKS = 1000;

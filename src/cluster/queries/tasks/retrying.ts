@@ -1,10 +1,10 @@
-import type { NodeId, TaskId } from '../../../model/ids.js';
-import { isStepRetry, type OpenWait } from '../../../model/steps/stored-history.js';
-import type { SerializedError } from '../../../model/task.js';
-import { awaitsRetry } from '../../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { headerOf, readEntry } from '../../state/steps/records.js';
-import type { Reader } from '../workflows/workflows.js';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import { isStepRetry, type OpenWait } from '../../../model/steps/stored-history.ts';
+import type { SerializedError } from '../../../model/task.ts';
+import { awaitsRetry } from '../../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { headerOf, readEntry } from '../../state/steps/records.ts';
+import type { Reader } from '../workflows/workflows.ts';
 
 /** The failure after which a task waits for a retry. */
 export interface RetryCause {

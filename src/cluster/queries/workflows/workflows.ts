@@ -6,9 +6,9 @@
  * gradually, and are *unexpanded* until then.
  */
 
-import { toWallTime } from '../../../model/dates.js';
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
+import { toWallTime } from '../../../model/dates.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
 import {
   type AttemptResult,
   type Dependency,
@@ -18,8 +18,8 @@ import {
   type Task,
   type TaskSpec,
   type WorkflowSpec,
-} from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
+} from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 import {
   conditionOf,
   dependencyId,
@@ -31,10 +31,10 @@ import {
   memberId,
   workflowOf,
   workflowSize,
-} from '../../../model/workflow.js';
-import type { ClusterState } from '../../state/state.js';
-import { type FinishedReader, findRemains } from '../../state/tasks/finished.js';
-import { readTexts } from '../../state/tasks/inputs-on-disk.js';
+} from '../../../model/workflow.ts';
+import type { ClusterState } from '../../state/state.ts';
+import { type FinishedReader, findRemains } from '../../state/tasks/finished.ts';
+import { readTexts } from '../../state/tasks/inputs-on-disk.ts';
 
 /** Reads the state for one response. A Reader caches packs, so do not use it after an await. */
 export interface Reader extends FinishedReader {

@@ -9,13 +9,13 @@
  * The manager writes its state to disk from time to time, and `writeSeq` numbers those writes.
  */
 
-import type { Event, EventPosition } from '../../../model/event.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { EventReader, readEventPackHeader } from '../../codec/event-reader.js';
-import { EventWriter } from '../../codec/event-writer.js';
-import { type EventLogBounds, eventPackKey, type RecordChange } from '../../codec/records.js';
-import type { RecordLookup } from '../tasks/finished.js';
+import type { Event, EventPosition } from '../../../model/event.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { EventReader, readEventPackHeader } from '../../codec/event-reader.ts';
+import { EventWriter } from '../../codec/event-writer.ts';
+import { type EventLogBounds, eventPackKey, type RecordChange } from '../../codec/records.ts';
+import type { RecordLookup } from '../tasks/finished.ts';
 
 /** Limits of a log. The oldest packs are deleted when one is exceeded. */
 export interface Retention {

@@ -7,15 +7,15 @@
  * that follow are attributed to that command.
  */
 
-import { partsOf } from '../../../model/access/scope.js';
-import type { Command, Subject } from '../../../model/command.js';
-import { isUserActor } from '../../../model/event.js';
-import type { Revision } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
-import type { TaskSpec, TaskState } from '../../../model/task.js';
-import { EVENT_KINDS } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { QUEUE_SEPARATOR } from '../../codec/event-writer.js';
+import { partsOf } from '../../../model/access/scope.ts';
+import type { Command, Subject } from '../../../model/command.ts';
+import { isUserActor } from '../../../model/event.ts';
+import type { Revision } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
+import type { TaskSpec, TaskState } from '../../../model/task.ts';
+import { EVENT_KINDS } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { QUEUE_SEPARATOR } from '../../codec/event-writer.ts';
 import {
   ALL_EVENTS_PREFIX,
   EVENT_LOG_KEY,
@@ -23,10 +23,10 @@ import {
   encodeRecord,
   type RecordChange,
   USER_EVENTS_PREFIX,
-} from '../../codec/records.js';
-import type { NodeEntry, TaskEntry } from '../entries.js';
-import type { RecordLookup } from '../tasks/finished.js';
-import { EventLog, type Retention } from './log.js';
+} from '../../codec/records.ts';
+import type { NodeEntry, TaskEntry } from '../entries.ts';
+import type { RecordLookup } from '../tasks/finished.ts';
+import { EventLog, type Retention } from './log.ts';
 
 export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBytes: 1 << 30 };
 /** Events by users are few, so they are kept longer. */

@@ -13,12 +13,12 @@
  * rates.
  */
 
-import type { FailureRate } from '../../../model/node.js';
-import { queueOf } from '../../../model/queue.js';
-import { type Attempt, NO_DEVICES } from '../../../model/task.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { NodeEntry, Requirements } from '../entries.js';
+import type { FailureRate } from '../../../model/node.ts';
+import { queueOf } from '../../../model/queue.ts';
+import { type Attempt, NO_DEVICES } from '../../../model/task.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { NodeEntry, Requirements } from '../entries.ts';
 
 /** The rate that pools all kinds of work with too few failures for a verdict of their own. */
 export const MIXED_WORK = 'mixed work';

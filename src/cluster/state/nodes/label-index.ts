@@ -3,11 +3,11 @@
  * the scheduler only has to check the nodes of those two zones.
  */
 
-import { NODE_ID_LABEL, type NodeId } from '../../../model/ids.js';
-import type { Constraint } from '../../../model/task.js';
-import { addTo, deleteFrom, getOrCreate } from '../../../model/util/multimap.js';
-import type { RunKind } from '../../../model/worker-features.js';
-import type { LabelIndex, NodeEntry } from '../entries.js';
+import { NODE_ID_LABEL, type NodeId } from '../../../model/ids.ts';
+import type { Constraint } from '../../../model/task.ts';
+import { addTo, deleteFrom, getOrCreate } from '../../../model/util/multimap.ts';
+import type { RunKind } from '../../../model/worker-features.ts';
+import type { LabelIndex, NodeEntry } from '../entries.ts';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {

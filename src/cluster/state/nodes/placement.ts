@@ -8,16 +8,16 @@
  *   using it at the moment (reserved-room.ts).
  */
 
-import { findOutOfScope, scopeOf, toScope } from '../../../model/access/scope.js';
-import { NODE_ID_LABEL } from '../../../model/ids.js';
-import { findMissingGrantFlags } from '../../../model/options/engine.js';
-import { isSecretId, listSecretIds } from '../../../model/secret.js';
-import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../../model/service.js';
+import { findOutOfScope, scopeOf, toScope } from '../../../model/access/scope.ts';
+import { NODE_ID_LABEL } from '../../../model/ids.ts';
+import { findMissingGrantFlags } from '../../../model/options/engine.ts';
+import { isSecretId, listSecretIds } from '../../../model/secret.ts';
+import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../../model/service.ts';
 import {
   type Amounts,
   DEVICE_PREFIX,
   VOLUME_PREFIX,
-} from '../../../model/services/replica-places.js';
+} from '../../../model/services/replica-places.ts';
 import {
   type Constraint,
   type DeviceCounts,
@@ -25,18 +25,18 @@ import {
   NO_SECRETS,
   type Resources,
   type Task,
-} from '../../../model/task.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { addToSum } from '../../../model/util/multimap.js';
-import type { VolumeUse } from '../../../model/volume.js';
+} from '../../../model/task.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
+import type { VolumeUse } from '../../../model/volume.ts';
 import {
   findGrants,
   findOwnWorkerNeed,
   isOwnWorker,
   type RunKind,
-} from '../../../model/worker-features.js';
-import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../entries.js';
+} from '../../../model/worker-features.ts';
+import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../entries.ts';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 

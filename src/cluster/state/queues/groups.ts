@@ -32,10 +32,10 @@ import {
   type Halt,
   type RateBucket,
   type StartLimits,
-} from '../../../model/queue.js';
-import { rateOpensAt, rateRecoversAt } from '../../../model/queues/rate-limit.js';
-import { groupSeqOf, placeOf, type Task } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
+} from '../../../model/queue.ts';
+import { rateOpensAt, rateRecoversAt } from '../../../model/queues/rate-limit.ts';
+import { groupSeqOf, placeOf, type Task } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 import type {
   GroupEntry,
   GroupTurn,
@@ -45,9 +45,9 @@ import type {
   SchedulingClass,
   TaskEntry,
   TurnRank,
-} from '../entries.js';
-import { bucketBytes, groupBytes, LANE_BYTES } from '../sizes.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
+} from '../entries.ts';
+import { bucketBytes, groupBytes, LANE_BYTES } from '../sizes.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
 
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;

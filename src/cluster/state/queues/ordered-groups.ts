@@ -4,14 +4,14 @@
  * halts, and keeps the tasks that a retry would need from being purged.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { Halt } from '../../../model/queue.js';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.js';
-import type { HaltEntry, QueueEntry, Queues } from '../entries.js';
-import { haltBytes } from '../sizes.js';
-import type { Slot } from '../tasks/finished.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
-import { touchGroup } from './groups.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Halt } from '../../../model/queue.ts';
+import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
+import type { HaltEntry, QueueEntry, Queues } from '../entries.ts';
+import { haltBytes } from '../sizes.ts';
+import type { Slot } from '../tasks/finished.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
+import { touchGroup } from './groups.ts';
 
 const earlierFirst = (a: HaltEntry, b: HaltEntry): boolean => a.halt.groupSeq < b.halt.groupSeq;
 

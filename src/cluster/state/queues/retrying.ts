@@ -5,11 +5,11 @@
  * the tasks and their waits, is not stored, and no outcome of `apply` depends on it.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { awaitsRetry } from '../../../model/tasks/attempts.js';
-import { addToSum } from '../../../model/util/multimap.js';
-import type { TaskEntry } from '../entries.js';
-import type { ClusterState } from '../state.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { awaitsRetry } from '../../../model/tasks/attempts.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
+import type { TaskEntry } from '../entries.ts';
+import type { ClusterState } from '../state.ts';
 
 /** Called after the status or the waits of a task have changed. */
 export function updateRetrying({ histories }: ClusterState, task: TaskEntry): void {

@@ -8,10 +8,10 @@
  * - Only the setting is stored. The links and counts follow from the settings and the tasks.
  */
 
-import { invariant } from '../../../model/util/invariant.js';
-import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
-import { isPaused } from './paused.js';
-import { StartShares } from './start-shares.js';
+import { invariant } from '../../../model/util/invariant.ts';
+import type { QueueEntry, Queues, TaskEntry } from '../entries.ts';
+import { isPaused } from './paused.ts';
+import { StartShares } from './start-shares.ts';
 
 /** The queue whose limit this queue shares with others, which may be the queue itself, or null. */
 export const findSharedLimit = (queue: QueueEntry): QueueEntry | null =>

@@ -4,10 +4,10 @@
  * restart. The default options are not in the pool.
  */
 
-import { SHARED_OPTIONS, type SharedOptions } from '../../../model/task.js';
-import { nonDefaultFields } from '../../codec/fields.js';
-import { optionsBytes, optionsText } from '../sizes.js';
-import { StickyMap } from '../util/sticky-map.js';
+import { SHARED_OPTIONS, type SharedOptions } from '../../../model/task.ts';
+import { nonDefaultFields } from '../../codec/fields.ts';
+import { optionsBytes, optionsText } from '../sizes.ts';
+import { StickyMap } from '../util/sticky-map.ts';
 
 interface PoolEntry {
   /** The options that differ from the defaults, as JSON. */

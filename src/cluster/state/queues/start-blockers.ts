@@ -3,17 +3,17 @@
  * delay, a pause, or a limit of the task's queue, of that queue's limiter, or of the task's group.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { getGroupLimits, type PendingReason } from '../../../model/queue.js';
-import { quotaSpentUntil, rateOpensAt } from '../../../model/queues/rate-limit.js';
-import type { Task } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { QueueEntry, TaskEntry } from '../entries.js';
-import type { ClusterState } from '../state.js';
-import { findGroupLimit, findHalt, groupOpensAt, isInPausedGroup } from './groups.js';
-import { isPaused } from './paused.js';
-import { countActive } from './shared-limits.js';
-import { delayReason, dueAt } from './waiting-tasks.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { getGroupLimits, type PendingReason } from '../../../model/queue.ts';
+import { quotaSpentUntil, rateOpensAt } from '../../../model/queues/rate-limit.ts';
+import type { Task } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { QueueEntry, TaskEntry } from '../entries.ts';
+import type { ClusterState } from '../state.ts';
+import { findGroupLimit, findHalt, groupOpensAt, isInPausedGroup } from './groups.ts';
+import { isPaused } from './paused.ts';
+import { countActive } from './shared-limits.ts';
+import { delayReason, dueAt } from './waiting-tasks.ts';
 
 /** Why a pending task may not start on any node. */
 export interface StartBlocker {

@@ -7,11 +7,11 @@
  * *lane* for each group. A task's *place* is its position among the tasks of its priority.
  */
 
-import { placeOf, type Task } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { Queues, SchedulingClass, TaskEntry } from '../entries.js';
-import { isQueuePaused } from './shared-limits.js';
-import { olderFirst } from './waiting-tasks.js';
+import { placeOf, type Task } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { Queues, SchedulingClass, TaskEntry } from '../entries.ts';
+import { isQueuePaused } from './shared-limits.ts';
+import { olderFirst } from './waiting-tasks.ts';
 
 /** Due tasks without a group, by priority and age. The state must not change. */
 export function* ungroupedTasks({

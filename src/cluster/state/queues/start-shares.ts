@@ -15,7 +15,7 @@
  * Source: start-time fair queueing (Goyal, Vin and Cheng, 1996).
  */
 
-import { getOrCreate } from '../../../model/util/multimap.js';
+import { getOrCreate } from '../../../model/util/multimap.ts';
 
 /** Otherwise the retries of an hour in which the other queues were idle would be held against a queue. */
 const MAX_RETRIES_AHEAD = 20;

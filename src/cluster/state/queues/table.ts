@@ -11,7 +11,7 @@
  * leads to its group, and is null if the task has no group.
  */
 
-import type { Outcome } from '../../../model/command.js';
+import type { Outcome } from '../../../model/command.ts';
 import {
   getGroupLimits,
   MAX_QUEUES,
@@ -20,13 +20,13 @@ import {
   type QueueRecord,
   type QueueSettings,
   schedulingQueueOf,
-} from '../../../model/queue.js';
-import { chargeStart, rateOpensAt } from '../../../model/queues/rate-limit.js';
-import { FINISHED, type Resources, type TaskState } from '../../../model/task.js';
-import { isJob, type TaskKind } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
-import { QUEUE_BYTES } from '../sizes.js';
+} from '../../../model/queue.ts';
+import { chargeStart, rateOpensAt } from '../../../model/queues/rate-limit.ts';
+import { FINISHED, type Resources, type TaskState } from '../../../model/task.ts';
+import { isJob, type TaskKind } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { QueueEntry, Queues, TaskEntry } from '../entries.ts';
+import { QUEUE_BYTES } from '../sizes.ts';
 import {
   dropGroup,
   joinGroup,
@@ -36,9 +36,9 @@ import {
   settleGroup,
   takeTurn,
   touchGroup,
-} from './groups.js';
-import { setLimiter } from './shared-limits.js';
-import { WaitTimes } from './wait-times.js';
+} from './groups.ts';
+import { setLimiter } from './shared-limits.ts';
+import { WaitTimes } from './wait-times.ts';
 
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
   byName.get(name)?.settings ?? QUEUE_SETTINGS;

@@ -1,5 +1,5 @@
-import type { ClusterTime } from '../../../model/time.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
+import type { ClusterTime } from '../../../model/time.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
 
 interface Second {
   earliestAt: ClusterTime;

@@ -16,18 +16,18 @@
  *   task that is being retried. It waits in a heap beside the list.
  */
 
-import { queueOf, schedulingQueueOf } from '../../../model/queue.js';
+import { queueOf, schedulingQueueOf } from '../../../model/queue.ts';
 import {
   PLACEMENT_OPTIONS,
   type PlacementOptions,
   placeOf,
   type Task,
-} from '../../../model/task.js';
-import { awaitsRetry } from '../../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { countLeading } from '../../../model/util/binary-search.js';
-import { findGrants, type RunKind, toRunKind } from '../../../model/worker-features.js';
-import { nonDefaultFields, sameFields } from '../../codec/fields.js';
+} from '../../../model/task.ts';
+import { awaitsRetry } from '../../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { countLeading } from '../../../model/util/binary-search.ts';
+import { findGrants, type RunKind, toRunKind } from '../../../model/worker-features.ts';
+import { nonDefaultFields, sameFields } from '../../codec/fields.ts';
 import type {
   GroupEntry,
   Lane,
@@ -38,12 +38,12 @@ import type {
   SchedulingClass,
   TaskEntry,
   TaskHeap,
-} from '../entries.js';
-import { classBytes } from '../sizes.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
-import { StickyMap } from '../util/sticky-map.js';
-import { countDue, isInPausedGroup, newcomerTurn, ranksFirst, touchGroup } from './groups.js';
-import { getOrCreateQueue } from './table.js';
+} from '../entries.ts';
+import { classBytes } from '../sizes.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
+import { StickyMap } from '../util/sticky-map.ts';
+import { countDue, isInPausedGroup, newcomerTurn, ranksFirst, touchGroup } from './groups.ts';
+import { getOrCreateQueue } from './table.ts';
 
 /**
  * A task's place is usually its queuedSeq, which is its number in the order of submission. The

@@ -4,16 +4,16 @@
  * crashed instance is being replaced. Other tasks must leave that room free (nodes/placement.ts).
  */
 
-import type { NodeId } from '../../../model/ids.js';
+import type { NodeId } from '../../../model/ids.ts';
 import {
   type Amounts,
   addAmounts,
   hasAmounts,
   subtractAmounts,
-} from '../../../model/services/replica-places.js';
-import type { KeptRoom, NodeEntry } from '../entries.js';
-import { toAmounts } from '../nodes/placement.js';
-import type { ClusterState } from '../state.js';
+} from '../../../model/services/replica-places.ts';
+import type { KeptRoom, NodeEntry } from '../entries.ts';
+import { toAmounts } from '../nodes/placement.ts';
+import type { ClusterState } from '../state.ts';
 
 /** What the instances of each service use on the node. PERF: O(tasks of the node). */
 export function sumInstances(node: Pick<NodeEntry, 'assigned'>): Map<string, Amounts> {

@@ -1,4 +1,4 @@
-import { findValue, type Secret, toSecretOwner } from '../../../model/secret.js';
+import { findValue, type Secret, toSecretOwner } from '../../../model/secret.ts';
 
 const RECORD_BYTES = 512;
 

@@ -4,12 +4,12 @@
  * node.
  */
 
-import type { NodeId, TaskId } from '../../../model/ids.js';
-import type { Instance, Service } from '../../../model/service.js';
-import { isGoingBack, isRollingOut, parsePortKind } from '../../../model/service.js';
-import { DEVICE_PREFIX, type ReplicaPlaces } from '../../../model/services/replica-places.js';
-import type { TaskSpec } from '../../../model/task.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import type { Instance, Service } from '../../../model/service.ts';
+import { isGoingBack, isRollingOut, parsePortKind } from '../../../model/service.ts';
+import { DEVICE_PREFIX, type ReplicaPlaces } from '../../../model/services/replica-places.ts';
+import type { TaskSpec } from '../../../model/task.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
 
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;

@@ -4,9 +4,9 @@
  * node that has them may be gone. So the state keeps them.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { type AttemptLog, NEW_STATUS } from '../../../model/task.js';
-import { attemptLogBytes } from '../sizes.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { type AttemptLog, NEW_STATUS } from '../../../model/task.ts';
+import { attemptLogBytes } from '../sizes.ts';
 
 /** The limits for one task. The oldest logs lose their text first. */
 const MAX_LOGS = 1000;

@@ -7,19 +7,19 @@
  * Only the first wait of a line is in the heap of timers, so that the others cost nothing.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { FOREVER } from '../../../model/steps/history.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { FOREVER } from '../../../model/steps/history.ts';
 import {
   type HistoryHeader,
   isStepRetry,
   type OpenWait,
-} from '../../../model/steps/stored-history.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { addTo, addToSum, deleteFrom } from '../../../model/util/multimap.js';
-import { formatSeq } from '../../codec/records.js';
-import type { TaskEntry } from '../entries.js';
-import { waitBytes } from '../sizes.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
+} from '../../../model/steps/stored-history.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { addTo, addToSum, deleteFrom } from '../../../model/util/multimap.ts';
+import { formatSeq } from '../../codec/records.ts';
+import type { TaskEntry } from '../entries.ts';
+import { waitBytes } from '../sizes.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
 
 interface Timer {
   wait: OpenWait;

@@ -16,11 +16,11 @@ import {
   type HistoryTable,
   type HistoryTables,
   NEW_HISTORY,
-} from '../../../model/steps/stored-history.js';
-import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.js';
-import type { ApplyContext, TaskEntry } from '../state.js';
-import { changeTask } from '../tasks/change.js';
-import { throwMissingRecord } from '../tasks/payloads.js';
+} from '../../../model/steps/stored-history.ts';
+import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.ts';
+import type { ApplyContext, TaskEntry } from '../state.ts';
+import { changeTask } from '../tasks/change.ts';
+import { throwMissingRecord } from '../tasks/payloads.ts';
 
 type Source = Pick<ApplyContext, 'state' | 'lookup'>;
 type Ref = Pick<HistoryHeader, 'id'>;

@@ -8,8 +8,8 @@
  * class.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { historyBytes } from '../../../model/steps/stored-history.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { historyBytes } from '../../../model/steps/stored-history.ts';
 import {
   type FinishedState,
   type FullTask,
@@ -21,18 +21,18 @@ import {
   type TaskLinks,
   type TaskStatus,
   type TimeOption,
-} from '../../../model/task.js';
-import { type OptionChanges, withOptions } from '../../../model/tasks/spec.js';
-import { addToSum } from '../../../model/util/multimap.js';
-import { withLinkState } from '../../../model/workflow.js';
-import { hasDefaults } from '../../codec/fields.js';
-import { TaskEntry } from '../entries.js';
-import { updateRetrying } from '../queues/retrying.js';
-import { countStateChange, joinQueue } from '../queues/table.js';
-import { joinClass, leaveClass } from '../queues/waiting-tasks.js';
-import { diskBytes, droppableBytes, statusBytes, taskBytes } from '../sizes.js';
-import type { ApplyContext, ClusterState } from '../state.js';
-import { findRemains } from './finished.js';
+} from '../../../model/task.ts';
+import { type OptionChanges, withOptions } from '../../../model/tasks/spec.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
+import { withLinkState } from '../../../model/workflow.ts';
+import { hasDefaults } from '../../codec/fields.ts';
+import { TaskEntry } from '../entries.ts';
+import { updateRetrying } from '../queues/retrying.ts';
+import { countStateChange, joinQueue } from '../queues/table.ts';
+import { joinClass, leaveClass } from '../queues/waiting-tasks.ts';
+import { diskBytes, droppableBytes, statusBytes, taskBytes } from '../sizes.ts';
+import type { ApplyContext, ClusterState } from '../state.ts';
+import { findRemains } from './finished.ts';
 
 type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] };
 

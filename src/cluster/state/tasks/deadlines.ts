@@ -3,12 +3,12 @@
  * In both options, 0 means that there is no such deadline.
  */
 
-import type { Deadline } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { hasBegun } from '../../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
+import type { Deadline } from '../../../model/command.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { hasBegun } from '../../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
 
 interface DeadlineEntry {
   readonly at: ClusterTime;

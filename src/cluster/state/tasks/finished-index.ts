@@ -5,8 +5,8 @@
  * A task's finishedSeq is its number in the order in which tasks have finished.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { hashString, SHARDS, shardIndex } from '../util/id-hash.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { hashString, SHARDS, shardIndex } from '../util/id-hash.ts';
 
 /** Marks an empty slot. No pack has this number, because finishedSeq begins at 1. */
 const EMPTY = 0;

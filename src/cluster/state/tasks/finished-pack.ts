@@ -5,11 +5,11 @@
  * needed.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { FinishedState, FullTask } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { asBuffer } from '../../codec/bytes.js';
-import { REFERENCE_MARK } from '../../codec/payload.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { FinishedState, FullTask } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { asBuffer } from '../../codec/bytes.ts';
+import { REFERENCE_MARK } from '../../codec/payload.ts';
 import {
   decodeFinishedHeader,
   encodeFinishedPack,
@@ -17,9 +17,9 @@ import {
   holdsTask,
   LINE_FEED,
   type SlotState,
-} from '../../codec/records.js';
-import { decodeTask, encodeTask } from '../../codec/task-record.js';
-import { addHashes } from './pack-header.js';
+} from '../../codec/records.ts';
+import { decodeTask, encodeTask } from '../../codec/task-record.ts';
+import { addHashes } from './pack-header.ts';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
 const FINISHED_PACK_TASKS = 64;

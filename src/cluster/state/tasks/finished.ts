@@ -27,23 +27,23 @@
  * Formats: docs/internals/state.md. Reasons: docs/decisions/cluster.md#packs.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf, toSchedulingQueue } from '../../../model/queue.js';
-import type { FinishedState, FullTask } from '../../../model/task.js';
-import type { TaskKind } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { countLeading } from '../../../model/util/binary-search.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf, toSchedulingQueue } from '../../../model/queue.ts';
+import type { FinishedState, FullTask } from '../../../model/task.ts';
+import type { TaskKind } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { countLeading } from '../../../model/util/binary-search.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
 import {
   type FinishedHeader,
   finishedKey,
   holdsTask,
   type RecordChange,
   type SlotState,
-} from '../../codec/records.js';
-import { FinishedIndex } from './finished-index.js';
-import { FinishedPack, getLines, type Tombstone } from './finished-pack.js';
+} from '../../codec/records.ts';
+import { FinishedIndex } from './finished-index.ts';
+import { FinishedPack, getLines, type Tombstone } from './finished-pack.ts';
 import {
   addToSummary,
   headBytes,
@@ -51,7 +51,7 @@ import {
   sealSummary,
   toPackSummary,
   UNTIL_UNDONE,
-} from './pack-header.js';
+} from './pack-header.ts';
 
 export { UNTIL_UNDONE };
 
@@ -95,7 +95,7 @@ export const sumOutcomes = ({ succeeded, failed, cancelled }: OutcomeCounts): nu
 /** Reads a stored record by its key. It need not know records that are not written yet. */
 export type RecordLookup = (key: string) => Uint8Array | undefined;
 
-export type { Tombstone } from './finished-pack.js';
+export type { Tombstone } from './finished-pack.ts';
 
 /** The place of one finished task. It is valid until the next `Slot.replace`. */
 export class Slot {

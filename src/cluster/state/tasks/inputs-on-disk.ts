@@ -20,15 +20,15 @@
  * Reasons: docs/decisions/cluster.md#texts-on-disk.
  */
 
-import { EMPTY_MAP } from '../../../model/options/types.js';
-import type { FullTask, Task } from '../../../model/task.js';
-import { createTask } from '../../../model/tasks/spec.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { decodePack, splitKey } from '../../codec/records.js';
-import type { TaskEntry } from '../entries.js';
-import { droppableBytes, textSize } from '../sizes.js';
-import type { RecordLookup } from './finished.js';
-import { keyOf, packOf } from './pack-number.js';
+import { EMPTY_MAP } from '../../../model/options/types.ts';
+import type { FullTask, Task } from '../../../model/task.ts';
+import { createTask } from '../../../model/tasks/spec.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { decodePack, splitKey } from '../../codec/records.ts';
+import type { TaskEntry } from '../entries.ts';
+import { droppableBytes, textSize } from '../sizes.ts';
+import type { RecordLookup } from './finished.ts';
+import { keyOf, packOf } from './pack-number.ts';
 
 type Texts = Pick<FullTask, 'input'> & Pick<FullTask['own'], 'labels' | 'headers'>;
 

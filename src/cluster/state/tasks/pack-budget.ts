@@ -11,9 +11,9 @@
  * The budget counts every text that may have been dropped from memory, whether this replica holds
  * the text or not, so all replicas stop at the same task (docs/decisions/cluster.md#texts-on-disk).
  */
-import type { Task } from '../../../model/task.js';
-import { packOf } from './pack-number.js';
-import type { TaskStore } from './unfinished.js';
+import type { Task } from '../../../model/task.ts';
+import { packOf } from './pack-number.ts';
+import type { TaskStore } from './unfinished.ts';
 
 /** About 100 packs of tasks with 1 KiB. */
 export const PACK_BUDGET_BYTES = 2 << 20;

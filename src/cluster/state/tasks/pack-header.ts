@@ -4,12 +4,12 @@
  * failed tasks of the queue `mail` reads only the packs whose summary has that state and queue.
  */
 
-import type { FullTask, TaskState } from '../../../model/task.js';
-import type { TaskKind } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { getCause } from '../../../model/workflow.js';
-import type { FinishedHeader, SlotState } from '../../codec/records.js';
-import { hashString } from '../util/id-hash.js';
+import type { FullTask, TaskState } from '../../../model/task.ts';
+import type { TaskKind } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { getCause } from '../../../model/workflow.ts';
+import type { FinishedHeader, SlotState } from '../../codec/records.ts';
+import { hashString } from '../util/id-hash.ts';
 
 /** Summarizes a pack of finished tasks, so that lists and retention read only packs that matter. */
 export interface PackSummary {

@@ -2,9 +2,9 @@
  * Unfinished tasks are stored in records called *packs*. A task's queuedSeq is its number in the
  * order of submission, and the tasks of 16 consecutive numbers share a pack.
  */
-import type { Task } from '../../../model/task.js';
-import { isLargeRun } from '../../codec/json.js';
-import { groupStart, packKey } from '../../codec/records.js';
+import type { Task } from '../../../model/task.ts';
+import { isLargeRun } from '../../codec/json.ts';
+import { groupStart, packKey } from '../../codec/records.ts';
 
 /**
  * The number of the task's pack (unfinished.ts): the lowest queuedSeq that it may hold. A large

@@ -3,12 +3,12 @@
  * holds only a reference, so that the data need not stay in memory.
  */
 
-import type { AttemptResult, FullSpec, Task } from '../../../model/task.js';
-import type { EncodedPayload, Payload } from '../../../model/tasks/payload.js';
-import { InvariantError } from '../../../model/util/invariant.js';
-import { toBytes, toEncodedPayload, toReference } from '../../codec/payload.js';
-import { encodeRecord, payloadKey, type RecordChange } from '../../codec/records.js';
-import type { RecordLookup } from './finished.js';
+import type { AttemptResult, FullSpec, Task } from '../../../model/task.ts';
+import type { EncodedPayload, Payload } from '../../../model/tasks/payload.ts';
+import { InvariantError } from '../../../model/util/invariant.ts';
+import { toBytes, toEncodedPayload, toReference } from '../../codec/payload.ts';
+import { encodeRecord, payloadKey, type RecordChange } from '../../codec/records.ts';
+import type { RecordLookup } from './finished.ts';
 
 const NOT_TAKEN = Number.POSITIVE_INFINITY;
 /** The id of a payload that still carries its own data. */

@@ -28,20 +28,20 @@
  * docs/internals/state.md.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
 import {
   encodeUnfinishedPack,
   isSplitKey,
   type RecordChange,
   splitKey,
-} from '../../codec/records.js';
-import type { TaskEntry } from '../entries.js';
-import { droppableBytes } from '../sizes.js';
-import { hashString, SHARDS, shardIndex } from '../util/id-hash.js';
-import type { RecordLookup } from './finished.js';
-import { hasTexts, TextStore } from './inputs-on-disk.js';
-import { keyOf, packOf } from './pack-number.js';
+} from '../../codec/records.ts';
+import type { TaskEntry } from '../entries.ts';
+import { droppableBytes } from '../sizes.ts';
+import { hashString, SHARDS, shardIndex } from '../util/id-hash.ts';
+import type { RecordLookup } from './finished.ts';
+import { hasTexts, TextStore } from './inputs-on-disk.ts';
+import { keyOf, packOf } from './pack-number.ts';
 
 /**
  * A larger pack is stored as one record for each task. Errors and outputs make tasks grow after

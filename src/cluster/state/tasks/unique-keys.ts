@@ -13,25 +13,25 @@
  * it is blocked are here too.
  */
 
-import { runsOnlyHandlers } from '../../../model/access/scope.js';
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
+import { runsOnlyHandlers } from '../../../model/access/scope.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
 import {
   FINISHED,
   handlerOf,
   type RetainedKey,
   type Task,
   type Unique,
-} from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { invariant } from '../../../model/util/invariant.js';
-import { addToSum } from '../../../model/util/multimap.js';
-import type { Queues, Requirements, TaskEntry } from '../entries.js';
-import { dequeue, enqueue } from '../queues/waiting-tasks.js';
-import { retainedKeyBytes } from '../sizes.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
-import type { TaskGraph } from '../workflows/graph.js';
-import { type GraphNode, isHeld } from '../workflows/graph-node.js';
+} from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { invariant } from '../../../model/util/invariant.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
+import type { Queues, Requirements, TaskEntry } from '../entries.ts';
+import { dequeue, enqueue } from '../queues/waiting-tasks.ts';
+import { retainedKeyBytes } from '../sizes.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
+import type { TaskGraph } from '../workflows/graph.ts';
+import { type GraphNode, isHeld } from '../workflows/graph-node.ts';
 
 /** A task's claim on a key. The two numbers order the claims by when their tasks were submitted. */
 export interface Claim {

@@ -8,9 +8,9 @@
  * wait (`isHeld`), or must be ended without running (`getEndAt`).
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import type { Condition, WorkflowSpec } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
+import type { TaskId } from '../../../model/ids.ts';
+import type { Condition, WorkflowSpec } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 import {
   type Ending,
   isMet,
@@ -18,8 +18,8 @@ import {
   STOP_LEVELS,
   type Stop,
   type WorkflowRecord,
-} from '../../../model/workflow.js';
-import type { Heap } from '../util/heap.js';
+} from '../../../model/workflow.ts';
+import type { Heap } from '../util/heap.ts';
 
 /**
  * A node of the graph. It represents an EarlyEnd, or an unfinished task that has *links*: a task

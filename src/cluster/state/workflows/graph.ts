@@ -34,12 +34,12 @@
  * Rules: docs/guides/workflows.md. Reasons: docs/decisions/tasks.md#workflows.
  */
 
-import type { TaskId } from '../../../model/ids.js';
-import { queueOf } from '../../../model/queue.js';
-import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.js';
-import { hasRule, type Versioned } from '../../../model/versions.js';
+import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
+import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
+import { hasRule, type Versioned } from '../../../model/versions.ts';
 import {
   conditionOf,
   dependencyId,
@@ -54,11 +54,11 @@ import {
   type Tally,
   type WorkflowRecord,
   workflowSize,
-} from '../../../model/workflow.js';
-import { pickFields } from '../../codec/fields.js';
-import { dueAt } from '../queues/waiting-tasks.js';
-import { earlyEndBytes, elementBytes, elementPayloadBytes } from '../sizes.js';
-import { Heap, setHeapIndex } from '../util/heap.js';
+} from '../../../model/workflow.ts';
+import { pickFields } from '../../codec/fields.ts';
+import { dueAt } from '../queues/waiting-tasks.ts';
+import { earlyEndBytes, elementBytes, elementPayloadBytes } from '../sizes.ts';
+import { Heap, setHeapIndex } from '../util/heap.ts';
 import {
   AT_ONCE,
   countEdge,
@@ -78,7 +78,7 @@ import {
   type Target,
   toEarlyEnd,
   type WorkflowEntry,
-} from './graph-node.js';
+} from './graph-node.ts';
 
 /** Returns the task with this id if it has finished. A new target learns its end in this way. */
 type FindEnded = (id: TaskId) => Task | null;

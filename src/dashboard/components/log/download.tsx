@@ -1,6 +1,6 @@
-import { useAction } from '../../hooks.js';
-import { ErrorMessage } from '../common.js';
-import { readPages, toPieces } from './pages.js';
+import { useAction } from '../../hooks.ts';
+import { ErrorMessage } from '../common.tsx';
+import { readPages, toPieces } from './pages.ts';
 
 const LINE_FEED = 0x0a;
 /** The browser has this long to begin saving the file. */

@@ -8,10 +8,10 @@
  * - If the user has clicked a search result (`around`), the same happens, except that the excerpt
  *   begins some lines before that result.
  */
-import { stripColours } from '../../text.js';
-import { type LogFilter, toPattern } from './filter.js';
-import { type Line, LineReader } from './line-reader.js';
-import { type AnnotatedPage, readPages } from './pages.js';
+import { stripColours } from '../../text.ts';
+import { type LogFilter, toPattern } from './filter.ts';
+import { type Line, LineReader } from './line-reader.ts';
+import { type AnnotatedPage, readPages } from './pages.ts';
 
 /** The limits of an excerpt. */
 const MAX_LINES = 2000;

@@ -1,4 +1,4 @@
-import { type AnnotatedPage, toPieces } from './pages.js';
+import { type AnnotatedPage, toPieces } from './pages.ts';
 
 /** A longer line is shown in parts. */
 const MAX_LINE_CHARS = 20_000;

@@ -1,8 +1,8 @@
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
-import { formatDateTime } from '../../text.js';
-import type { Excerpt } from './excerpt.js';
-import { toLocalTime, toPattern } from './filter.js';
+import { formatDateTime } from '../../text.ts';
+import type { Excerpt } from './excerpt.ts';
+import { toLocalTime, toPattern } from './filter.ts';
 
 /** A box that is scrolled this close to its end counts as being at the end. */
 const END_TOLERANCE_PX = 20;

@@ -5,13 +5,13 @@
  */
 import type { ComponentChildren } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { pluralize } from '../../../model/text/counts.js';
-import { count, LOCAL_ZONE } from '../../text.js';
-import { Section } from '../common.js';
-import { Download } from './download.js';
-import { countOutputLines, type Excerpt, followLog } from './excerpt.js';
-import { NO_FILTER, toContextFilter } from './filter.js';
-import { Lines } from './lines.js';
+import { pluralize } from '../../../model/text/counts.ts';
+import { count, LOCAL_ZONE } from '../../text.ts';
+import { Section } from '../common.tsx';
+import { Download } from './download.tsx';
+import { countOutputLines, type Excerpt, followLog } from './excerpt.ts';
+import { NO_FILTER, toContextFilter } from './filter.ts';
+import { Lines } from './lines.tsx';
 
 /** The log is read again once the user has stopped typing for this long. */
 const TYPING_MS = 200;

@@ -5,11 +5,11 @@
  * identifies one run of the task, and a byte offset into the output of that run. Each page says
  * where the next page begins. If that position is the same as before, there is no new output yet.
  */
-import { decodeTimes, splitOutput } from '../../../model/tasks/output-times.js';
-import type { LogOffset, LogPage } from '../../../protocol/schemas/logs.js';
-import { type ApiError, callApi, callWithRetries, sleep } from '../../api.js';
-import { untilVisible } from '../../hooks.js';
-import { count } from '../../text.js';
+import { decodeTimes, splitOutput } from '../../../model/tasks/output-times.ts';
+import type { LogOffset, LogPage } from '../../../protocol/schemas/logs.ts';
+import { type ApiError, callApi, callWithRetries, sleep } from '../../api.ts';
+import { untilVisible } from '../../hooks.ts';
+import { count } from '../../text.ts';
 
 /**
  * The log is polled, because a request that waited for output would occupy one of the browser's six

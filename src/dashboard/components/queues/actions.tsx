@@ -1,8 +1,8 @@
-import type { GroupView, QueueView } from '../../../protocol/schemas/queues.js';
-import { useAction } from '../../hooks.js';
-import { write } from '../../write.js';
-import { ActionButton } from '../action-button.js';
-import { ErrorMessage } from '../common.js';
+import type { GroupView, QueueView } from '../../../protocol/schemas/queues.ts';
+import { useAction } from '../../hooks.ts';
+import { write } from '../../write.ts';
+import { ActionButton } from '../action-button.tsx';
+import { ErrorMessage } from '../common.tsx';
 
 interface Props {
   readonly onChange: () => void;

@@ -1,18 +1,18 @@
 /** The sections of a queue's page that explain its problems, counts and settings. */
 
-import { formatOptions } from '../../../model/options/option.js';
-import { QUEUE_ROWS } from '../../../model/options/queue.js';
-import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
-import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/queues/rate-limit.js';
-import { listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { formatExactDuration } from '../../../model/text/durations.js';
-import type { Bottleneck, QueueView, StarvedBy } from '../../../protocol/schemas/queues.js';
-import { formatStarvation } from '../../../protocol/text/queues.js';
-import { formatReason } from '../../conditions.js';
-import { linkTo } from '../../router.js';
-import { capitalize, count, duration, formatDateTime } from '../../text.js';
-import { Ago, Section } from '../common.js';
+import { formatOptions } from '../../../model/options/option.ts';
+import { QUEUE_ROWS } from '../../../model/options/queue.ts';
+import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.ts';
+import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/queues/rate-limit.ts';
+import { listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { formatExactDuration } from '../../../model/text/durations.ts';
+import type { Bottleneck, QueueView, StarvedBy } from '../../../protocol/schemas/queues.ts';
+import { formatStarvation } from '../../../protocol/text/queues.ts';
+import { formatReason } from '../../conditions.ts';
+import { linkTo } from '../../router.ts';
+import { capitalize, count, duration, formatDateTime } from '../../text.ts';
+import { Ago, Section } from '../common.tsx';
 
 const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   clusterPaused: 'No task starts until the cluster is resumed.',

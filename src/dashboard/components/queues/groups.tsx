@@ -1,14 +1,14 @@
 import { useState } from 'preact/hooks';
-import type { GroupOrder, GroupView, QueueView } from '../../../protocol/schemas/queues.js';
-import { useQuery } from '../../hooks.js';
-import { linkTo, navigate, type Query } from '../../router.js';
-import { capitalize, clusterNow, count, duration } from '../../text.js';
-import { ErrorMessage, Section, Tabs, TaskLink } from '../common.js';
-import { Form } from '../form.js';
-import { type Column, Table } from '../table.js';
-import { GroupActions } from './actions.js';
-import { LimitsDialog } from './limits-dialog.js';
-import { NONE } from './status.js';
+import type { GroupOrder, GroupView, QueueView } from '../../../protocol/schemas/queues.ts';
+import { useQuery } from '../../hooks.ts';
+import { linkTo, navigate, type Query } from '../../router.ts';
+import { capitalize, clusterNow, count, duration } from '../../text.ts';
+import { ErrorMessage, Section, Tabs, TaskLink } from '../common.tsx';
+import { Form } from '../form.tsx';
+import { type Column, Table } from '../table.tsx';
+import { GroupActions } from './actions.tsx';
+import { LimitsDialog } from './limits-dialog.tsx';
+import { NONE } from './status.tsx';
 
 const POLL_MS = 5000;
 const LIMIT = 10;

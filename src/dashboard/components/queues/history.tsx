@@ -1,11 +1,11 @@
 import { useMemo } from 'preact/hooks';
-import type { QueueHistory } from '../../../protocol/schemas/overview.js';
-import { useQuery } from '../../hooks.js';
-import type { Query } from '../../router.js';
-import { formatDateTime } from '../../text.js';
-import { BarChart } from '../bar-chart.js';
-import { ErrorMessage } from '../common.js';
-import { ChartSection, Outcomes, POLL_MS, readRange } from '../throughput.js';
+import type { QueueHistory } from '../../../protocol/schemas/overview.ts';
+import { useQuery } from '../../hooks.ts';
+import type { Query } from '../../router.ts';
+import { formatDateTime } from '../../text.ts';
+import { BarChart } from '../bar-chart.tsx';
+import { ErrorMessage } from '../common.tsx';
+import { ChartSection, Outcomes, POLL_MS, readRange } from '../throughput.tsx';
 
 const CHARTS = {
   backlog: { title: 'Backlog', note: 'highest', label: 'due', kind: 'pending' },

@@ -1,11 +1,11 @@
 import { useRef, useState } from 'preact/hooks';
-import { getOwnLimits, type StartLimits } from '../../../model/queue.js';
-import { formatExactDuration } from '../../../model/text/durations.js';
-import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
-import { useAction } from '../../hooks.js';
-import { write } from '../../write.js';
-import { ErrorMessage } from '../common.js';
-import { Dialog, Field, Form, toDuration, toNumberOrText } from '../form.js';
+import { getOwnLimits, type StartLimits } from '../../../model/queue.ts';
+import { formatExactDuration } from '../../../model/text/durations.ts';
+import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.ts';
+import { useAction } from '../../hooks.ts';
+import { write } from '../../write.ts';
+import { ErrorMessage } from '../common.tsx';
+import { Dialog, Field, Form, toDuration, toNumberOrText } from '../form.tsx';
 
 /** The text of each input, by the path of its setting. Empty means the default. */
 type Fields = { readonly [path: string]: string };

@@ -1,6 +1,6 @@
-import { isFailing, isFull } from '../../../model/queue.js';
-import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.js';
-import { count, duration } from '../../text.js';
+import { isFailing, isFull } from '../../../model/queue.ts';
+import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.ts';
+import { count, duration } from '../../text.ts';
 
 export const NONE = '–';
 

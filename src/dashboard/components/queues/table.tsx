@@ -1,11 +1,11 @@
 import { useRef, useState } from 'preact/hooks';
-import { hasWait, isFailing } from '../../../model/queue.js';
-import { CONDITIONS, countCondition } from '../../../model/tasks/condition.js';
-import type { QueueView } from '../../../protocol/schemas/queues.js';
-import { linkTo } from '../../router.js';
-import { capitalize, count, duration } from '../../text.js';
-import { QueueActions } from './actions.js';
-import { LimitsDialog } from './limits-dialog.js';
+import { hasWait, isFailing } from '../../../model/queue.ts';
+import { CONDITIONS, countCondition } from '../../../model/tasks/condition.ts';
+import type { QueueView } from '../../../protocol/schemas/queues.ts';
+import { linkTo } from '../../router.ts';
+import { capitalize, count, duration } from '../../text.ts';
+import { QueueActions } from './actions.tsx';
+import { LimitsDialog } from './limits-dialog.tsx';
 import {
   countRunning,
   formatFailureRate,
@@ -13,8 +13,8 @@ import {
   formatWindow,
   NONE,
   QueueStatus,
-} from './status.js';
-import { formatPercentiles } from './times.js';
+} from './status.tsx';
+import { formatPercentiles } from './times.tsx';
 
 interface NumberColumn {
   readonly title: string;

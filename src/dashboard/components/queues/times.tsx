@@ -1,11 +1,11 @@
 /** How long the tasks of a queue have recently waited and run, and which tasks ran longest. */
 
-import type { Percentiles, SlowTask } from '../../../protocol/schemas/task-times.js';
-import { preciseDuration } from '../../text.js';
-import { Ago, Section, State, TaskLink } from '../common.js';
-import { type Column, nodeColumn, Table } from '../table.js';
-import type { QueueProps } from './details.js';
-import { NONE } from './status.js';
+import type { Percentiles, SlowTask } from '../../../protocol/schemas/task-times.ts';
+import { preciseDuration } from '../../text.ts';
+import { Ago, Section, State, TaskLink } from '../common.tsx';
+import { type Column, nodeColumn, Table } from '../table.tsx';
+import type { QueueProps } from './details.tsx';
+import { NONE } from './status.tsx';
 
 const WINDOW = 'in the last 10 to 15 minutes';
 

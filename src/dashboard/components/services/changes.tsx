@@ -1,6 +1,6 @@
-import { HIDDEN } from '../../../model/access/credentials.js';
-import { formatValue } from '../../../model/text/differences.js';
-import type { ServiceView } from '../../../protocol/schemas/services.js';
+import { HIDDEN } from '../../../model/access/credentials.ts';
+import { formatValue } from '../../../model/text/differences.ts';
+import type { ServiceView } from '../../../protocol/schemas/services.ts';
 
 /** What a version has changed. The manager has replaced every value that may be a secret. */
 export const Changes = ({

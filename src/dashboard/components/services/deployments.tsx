@@ -1,9 +1,9 @@
 import { useState } from 'preact/hooks';
-import type { DeploymentView } from '../../../protocol/schemas/deployments.js';
-import { describeChanges } from '../../../protocol/text/deployments.js';
-import { useQuery } from '../../hooks.js';
-import { Ago, ErrorMessage, Section, State } from '../common.js';
-import { Choice } from '../form.js';
+import type { DeploymentView } from '../../../protocol/schemas/deployments.ts';
+import { describeChanges } from '../../../protocol/text/deployments.ts';
+import { useQuery } from '../../hooks.ts';
+import { Ago, ErrorMessage, Section, State } from '../common.tsx';
+import { Choice } from '../form.tsx';
 
 const POLL_MS = 3000;
 const FIRST_SHOWN = 5;

@@ -1,8 +1,8 @@
-import { summarizeError } from '../../../model/tasks/error-text.js';
-import type { AuditEvent } from '../../../protocol/schemas/events.js';
-import type { ServiceView } from '../../../protocol/schemas/services.js';
-import { useQuery } from '../../hooks.js';
-import { Ago, ErrorMessage, Section, TaskLink } from '../common.js';
+import { summarizeError } from '../../../model/tasks/error-text.ts';
+import type { AuditEvent } from '../../../protocol/schemas/events.ts';
+import type { ServiceView } from '../../../protocol/schemas/services.ts';
+import { useQuery } from '../../hooks.ts';
+import { Ago, ErrorMessage, Section, TaskLink } from '../common.tsx';
 
 const POLL_MS = 5000;
 /** Other services may share the queue, so more events are read than will be shown. */

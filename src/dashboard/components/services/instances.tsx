@@ -1,11 +1,11 @@
-import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
-import type { TaskUsage } from '../../../protocol/schemas/usage.js';
-import { listAddresses } from '../../../protocol/text/instances.js';
-import { linkTo } from '../../router.js';
-import { clusterNow, count, duration } from '../../text.js';
-import { Section, State } from '../common.js';
-import { type Column, nodeColumn, Table } from '../table.js';
-import { usageColumns } from '../usage.js';
+import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.ts';
+import type { TaskUsage } from '../../../protocol/schemas/usage.ts';
+import { listAddresses } from '../../../protocol/text/instances.ts';
+import { linkTo } from '../../router.ts';
+import { clusterNow, count, duration } from '../../text.ts';
+import { Section, State } from '../common.tsx';
+import { type Column, nodeColumn, Table } from '../table.tsx';
+import { usageColumns } from '../usage.tsx';
 
 export function Instances({
   service: { id, instances, counts },

@@ -1,8 +1,8 @@
-import { HANDLER_STATE_TEXTS } from '../../../model/services/probation.js';
-import type { HandlerProbationView, ProbationView } from '../../../protocol/schemas/probation.js';
-import { describeResults, NOTHING_COMPARED } from '../../../protocol/text/probation.js';
-import { Section, State, TaskLink } from '../common.js';
-import { type Column, Table } from '../table.js';
+import { HANDLER_STATE_TEXTS } from '../../../model/services/probation.ts';
+import type { HandlerProbationView, ProbationView } from '../../../protocol/schemas/probation.ts';
+import { describeResults, NOTHING_COMPARED } from '../../../protocol/text/probation.ts';
+import { Section, State, TaskLink } from '../common.tsx';
+import { type Column, Table } from '../table.tsx';
 
 /** The classes of states.css. */
 const TONES = {

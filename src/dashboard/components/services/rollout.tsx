@@ -1,12 +1,12 @@
-import { isPreflightId } from '../../../model/tasks/kind.js';
-import { pluralize } from '../../../model/text/counts.js';
-import type { ServiceSummary, ServiceView } from '../../../protocol/schemas/services.js';
-import { describeProbationWait } from '../../../protocol/text/probation.js';
-import { linkTo } from '../../router.js';
-import { count, stripColours } from '../../text.js';
-import { Ago, TaskLink } from '../common.js';
-import { ErrorView } from '../error-view.js';
-import { Progress } from '../workflows/progress.js';
+import { isPreflightId } from '../../../model/tasks/kind.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import type { ServiceSummary, ServiceView } from '../../../protocol/schemas/services.ts';
+import { describeProbationWait } from '../../../protocol/text/probation.ts';
+import { linkTo } from '../../router.ts';
+import { count, stripColours } from '../../text.ts';
+import { Ago, TaskLink } from '../common.tsx';
+import { ErrorView } from '../error-view.tsx';
+import { Progress } from '../workflows/progress.tsx';
 
 const isRollingOut = ({ rollout }: ServiceView): boolean =>
   rollout.state === 'progressing' || rollout.state === 'rollingBack';

@@ -1,9 +1,9 @@
-import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
-import { NO_POLLING, useQuery } from '../../hooks.js';
-import { linkTo } from '../../router.js';
-import { ErrorView } from '../error-view.js';
-import { Explained, TaskExplanation } from '../explanation.js';
-import { shortName } from './stages.js';
+import type { WorkflowView } from '../../../protocol/schemas/workflows.ts';
+import { NO_POLLING, useQuery } from '../../hooks.ts';
+import { linkTo } from '../../router.ts';
+import { ErrorView } from '../error-view.tsx';
+import { Explained, TaskExplanation } from '../explanation.tsx';
+import { shortName } from './stages.ts';
 
 const POLL_MS = 3000;
 

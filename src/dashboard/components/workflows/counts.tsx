@@ -1,10 +1,10 @@
 /** The counts of a workflow in a list, where no graph is at hand. */
 import { useEffect, useState } from 'preact/hooks';
-import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
-import { callApi } from '../../api.js';
-import { count } from '../../text.js';
-import { Progress } from './progress.js';
-import { countNotRun, formatCounts } from './stages.js';
+import type { WorkflowView } from '../../../protocol/schemas/workflows.ts';
+import { callApi } from '../../api.ts';
+import { count } from '../../text.ts';
+import { Progress } from './progress.tsx';
+import { countNotRun, formatCounts } from './stages.ts';
 
 /** A graph costs the manager a read of each task, so the rows of a list take turns. */
 let lastRead: Promise<unknown> = Promise.resolve();

@@ -4,9 +4,9 @@
  */
 import { Graph, layout, type Point } from '@dagrejs/dagre';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
-import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
-import { clusterNow, count, duration } from '../../text.js';
-import { formatStageCounts, stageLink, stageName, stageState } from './stages.js';
+import type { WorkflowStage } from '../../../protocol/schemas/workflows.ts';
+import { clusterNow, count, duration } from '../../text.ts';
+import { formatStageCounts, stageLink, stageName, stageState } from './stages.ts';
 
 /** Sizes are in pixels. The width of a character is that of the monospaced names. */
 const CHAR_WIDTH = 7.6;

@@ -1,4 +1,4 @@
-import { type Counts, listCounts } from './stages.js';
+import { type Counts, listCounts } from './stages.ts';
 
 const FILLED = ['succeeded', 'skipped', 'cancelled', 'failed', 'running'] as const;
 

@@ -1,5 +1,5 @@
-import { AFTER_ROLLBACK_FLAG } from '../../../model/workflow.js';
-import { ConfirmButton } from '../action-button.js';
+import { AFTER_ROLLBACK_FLAG } from '../../../model/workflow.ts';
+import { ConfirmButton } from '../action-button.tsx';
 
 /** Offers to repeat a retry that the manager has refused because the workflow was rolled back. */
 export function RollbackChoice({

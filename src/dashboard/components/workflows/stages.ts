@@ -2,11 +2,11 @@
  * The names, links and states of a workflow's stages. A *stage* is one box in the workflow's graph:
  * a single task, an array, or a group of tasks.
  */
-import { getCondition } from '../../../model/tasks/condition.js';
-import type { MemberState } from '../../../model/workflow.js';
-import type { WorkflowStage, WorkflowView } from '../../../protocol/schemas/workflows.js';
-import { linkTo } from '../../router.js';
-import { clusterNow, count, duration } from '../../text.js';
+import { getCondition } from '../../../model/tasks/condition.ts';
+import type { MemberState } from '../../../model/workflow.ts';
+import type { WorkflowStage, WorkflowView } from '../../../protocol/schemas/workflows.ts';
+import { linkTo } from '../../router.ts';
+import { clusterNow, count, duration } from '../../text.ts';
 
 export type Counts = { readonly [State in MemberState]?: number };
 

@@ -1,13 +1,13 @@
 import { useEffect, useState } from 'preact/hooks';
-import { getCondition } from '../../../model/tasks/condition.js';
-import type { MemberState } from '../../../model/workflow.js';
-import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
-import { callApi } from '../../api.js';
-import { linkTo } from '../../router.js';
-import { clusterNow, duration } from '../../text.js';
-import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
-import { type Column, Table } from '../table.js';
-import { type Counts, formatCounts, listCounts } from './stages.js';
+import { getCondition } from '../../../model/tasks/condition.ts';
+import type { MemberState } from '../../../model/workflow.ts';
+import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
+import { callApi } from '../../api.ts';
+import { linkTo } from '../../router.ts';
+import { clusterNow, duration } from '../../text.ts';
+import { ErrorMessage, NodeLink, State, TaskLink } from '../common.tsx';
+import { type Column, Table } from '../table.tsx';
+import { type Counts, formatCounts, listCounts } from './stages.ts';
 
 const PAGE_SIZE = 25;
 /**

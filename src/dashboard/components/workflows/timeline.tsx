@@ -1,8 +1,8 @@
-import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
-import { clusterNow, duration, formatDateTime } from '../../text.js';
-import { Section } from '../common.js';
-import { type Bar, listTimes, TimeChart } from '../time-chart.js';
-import { stageLink, stageName, stageState } from './stages.js';
+import type { WorkflowStage } from '../../../protocol/schemas/workflows.ts';
+import { clusterNow, duration, formatDateTime } from '../../text.ts';
+import { Section } from '../common.tsx';
+import { type Bar, listTimes, TimeChart } from '../time-chart.tsx';
+import { stageLink, stageName, stageState } from './stages.ts';
 
 type Span = Pick<Bar, 'from' | 'to'>;
 

@@ -1,12 +1,12 @@
-import type { ErrorGroup, FailureCount } from '../../../model/tasks/error-groups.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { ActionButton } from '../../components/action-button.js';
-import { Ago, State } from '../../components/common.js';
-import { ErrorView } from '../../components/error-view.js';
-import { linkTo } from '../../router.js';
-import { count } from '../../text.js';
-import type { Filter } from '../tasks/filter.js';
-import { type Axis, Trend } from './trend.js';
+import type { ErrorGroup, FailureCount } from '../../../model/tasks/error-groups.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { ActionButton } from '../../components/action-button.tsx';
+import { Ago, State } from '../../components/common.tsx';
+import { ErrorView } from '../../components/error-view.tsx';
+import { linkTo } from '../../router.ts';
+import { count } from '../../text.ts';
+import type { Filter } from '../tasks/filter.ts';
+import { type Axis, Trend } from './trend.tsx';
 
 const MAX_NAMED = 3;
 

@@ -4,13 +4,13 @@
  * clicks "Search further", the search starts again with more rounds.
  */
 import { useEffect, useState } from 'preact/hooks';
-import { type ErrorGroup, ErrorGroupTotals } from '../../../model/tasks/error-groups.js';
-import type { QueryOf } from '../../../protocol/http.js';
-import { type ApiError, callApi, sleep } from '../../api.js';
-import { untilVisible } from '../../hooks.js';
-import { clusterNow } from '../../text.js';
-import { type Filter, toApiQuery } from '../tasks/filter.js';
-import { type Axis, toAxis } from './trend.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../../../model/tasks/error-groups.ts';
+import type { QueryOf } from '../../../protocol/http.ts';
+import { type ApiError, callApi, sleep } from '../../api.ts';
+import { untilVisible } from '../../hooks.ts';
+import { clusterNow } from '../../text.ts';
+import { type Filter, toApiQuery } from '../tasks/filter.ts';
+import { type Axis, toAxis } from './trend.tsx';
 
 /** One round of a search ends after this many failures or requests. */
 const MAX_FAILURES = 5000;

@@ -1,5 +1,5 @@
-import { formatExactDuration } from '../../../model/text/durations.js';
-import { count, formatDayTime, formatTime } from '../../text.js';
+import { formatExactDuration } from '../../../model/text/durations.ts';
+import { count, formatDayTime, formatTime } from '../../text.ts';
 
 const BARS = 48;
 const BAR_WIDTH = 5;

@@ -1,10 +1,10 @@
 import { useState } from 'preact/hooks';
-import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import { ActionButton, ConfirmButton } from '../../components/action-button.js';
-import { ErrorMessage } from '../../components/common.js';
-import { useAction } from '../../hooks.js';
-import { linkTo, navigate } from '../../router.js';
-import { acceptRejectedRepeat, write } from '../../write.js';
+import type { NodeView } from '../../../protocol/schemas/nodes.ts';
+import { ActionButton, ConfirmButton } from '../../components/action-button.tsx';
+import { ErrorMessage } from '../../components/common.tsx';
+import { useAction } from '../../hooks.ts';
+import { linkTo, navigate } from '../../router.ts';
+import { acceptRejectedRepeat, write } from '../../write.ts';
 
 const DEADLINES = {
   '': 'Let tasks finish',

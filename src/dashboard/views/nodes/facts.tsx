@@ -1,8 +1,8 @@
-import { toCondition } from '../../../model/nodes/sort-order.js';
-import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import { State } from '../../components/common.js';
-import { linkTo } from '../../router.js';
-import { count, memory } from '../../text.js';
+import { toCondition } from '../../../model/nodes/sort-order.ts';
+import type { NodeView } from '../../../protocol/schemas/nodes.ts';
+import { State } from '../../components/common.tsx';
+import { linkTo } from '../../router.ts';
+import { count, memory } from '../../text.ts';
 
 /** How much of one resource of a node is in use. */
 export interface Usage {

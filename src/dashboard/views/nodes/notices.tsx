@@ -1,9 +1,9 @@
 import type { ComponentChildren } from 'preact';
-import { pluralize } from '../../../model/text/counts.js';
-import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import { Ago } from '../../components/common.js';
-import { linkTo } from '../../router.js';
-import { clusterNow, duration } from '../../text.js';
+import { pluralize } from '../../../model/text/counts.ts';
+import type { NodeView } from '../../../protocol/schemas/nodes.ts';
+import { Ago } from '../../components/common.tsx';
+import { linkTo } from '../../router.ts';
+import { clusterNow, duration } from '../../text.ts';
 
 const Notice = ({
   level,

@@ -1,8 +1,8 @@
-import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import type { HandlerRunTime } from '../../../protocol/schemas/task-times.js';
-import { Section, State } from '../../components/common.js';
-import { type Column, Table } from '../../components/table.js';
-import { count, preciseDuration } from '../../text.js';
+import type { NodeView } from '../../../protocol/schemas/nodes.ts';
+import type { HandlerRunTime } from '../../../protocol/schemas/task-times.ts';
+import { Section, State } from '../../components/common.tsx';
+import { type Column, Table } from '../../components/table.tsx';
+import { count, preciseDuration } from '../../text.ts';
 
 const COLUMNS: readonly Column<HandlerRunTime>[] = [
   {

@@ -1,15 +1,15 @@
-import { pluralize } from '../../../model/text/counts.js';
-import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { uniqueById } from '../../api.js';
-import { Ago, ErrorMessage, PageLink, Section, State, TaskLink } from '../../components/common.js';
-import { type Column, Table } from '../../components/table.js';
-import { TaskName } from '../../components/task-name.js';
-import { StateOnLostNode } from '../../components/task-state.js';
-import { usageColumns, useUsage } from '../../components/usage.js';
-import { useQuery } from '../../hooks.js';
-import { linkTo } from '../../router.js';
-import { clusterNow, count, duration } from '../../text.js';
+import { pluralize } from '../../../model/text/counts.ts';
+import type { NodeView } from '../../../protocol/schemas/nodes.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { uniqueById } from '../../api.ts';
+import { Ago, ErrorMessage, PageLink, Section, State, TaskLink } from '../../components/common.tsx';
+import { type Column, Table } from '../../components/table.tsx';
+import { TaskName } from '../../components/task-name.tsx';
+import { StateOnLostNode } from '../../components/task-state.tsx';
+import { usageColumns, useUsage } from '../../components/usage.tsx';
+import { useQuery } from '../../hooks.ts';
+import { linkTo } from '../../router.ts';
+import { clusterNow, count, duration } from '../../text.ts';
 
 const POLL_MS = 2000;
 const MAX_TASKS = 50;

@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks';
-import { RUN_ID_LENGTH } from '../../../model/schedule.js';
-import type { ApiError } from '../../api.js';
-import { ActionButton } from '../../components/action-button.js';
-import { ErrorMessage } from '../../components/common.js';
-import { useAction } from '../../hooks.js';
-import { linkTo } from '../../router.js';
-import { createRequestId, write } from '../../write.js';
-import type { Props } from './facts.js';
+import { RUN_ID_LENGTH } from '../../../model/schedule.ts';
+import type { ApiError } from '../../api.ts';
+import { ActionButton } from '../../components/action-button.tsx';
+import { ErrorMessage } from '../../components/common.tsx';
+import { useAction } from '../../hooks.ts';
+import { linkTo } from '../../router.ts';
+import { createRequestId, write } from '../../write.ts';
+import type { Props } from './facts.tsx';
 
 const createRunId = (): string => createRequestId(RUN_ID_LENGTH);
 

@@ -1,7 +1,7 @@
-import type { RunOutcome } from '../../../model/schedule.js';
-import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
-import { State } from '../../components/common.js';
-import { clusterNow, count, duration, formatDateTime, formatDayTime } from '../../text.js';
+import type { RunOutcome } from '../../../model/schedule.ts';
+import type { ScheduleView } from '../../../protocol/schemas/schedules.ts';
+import { State } from '../../components/common.tsx';
+import { clusterNow, count, duration, formatDateTime, formatDayTime } from '../../text.ts';
 
 export type Props = { readonly schedule: ScheduleView };
 

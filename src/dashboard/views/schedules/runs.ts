@@ -1,12 +1,12 @@
 /** Loads the recent runs of a schedule. */
 import { useCallback, useState } from 'preact/hooks';
-import type { FinishedState, SerializedError } from '../../../model/task.js';
-import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi, collect, uniqueById } from '../../api.js';
-import type { NamedTask } from '../../components/task-name.js';
-import { usePolling } from '../../hooks.js';
-import { errorOf } from '../tasks/facts.js';
+import type { FinishedState, SerializedError } from '../../../model/task.ts';
+import type { ScheduleView } from '../../../protocol/schemas/schedules.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { callApi, collect, uniqueById } from '../../api.ts';
+import type { NamedTask } from '../../components/task-name.tsx';
+import { usePolling } from '../../hooks.ts';
+import { errorOf } from '../tasks/facts.ts';
 
 export const MAX_RUNS = 10;
 export const MAX_UNFINISHED_RUNS = 50;

@@ -1,20 +1,20 @@
 /** Retry, Run now and Cancel: the tasks to which each action applies, and who may use it. */
 
-import { findDenial } from '../../../model/access/permissions.js';
-import type { PendingReason } from '../../../model/queue.js';
-import { listSecretIds } from '../../../model/secret.js';
-import { hasFailedUndo } from '../../../model/steps/undo.js';
-import { hasBegun } from '../../../model/tasks/attempts.js';
-import { isCondition, matchesCondition } from '../../../model/tasks/condition.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { BodyOf } from '../../../protocol/http.js';
-import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
-import { type Caller, toRights } from '../../rights.js';
-import { clusterNow } from '../../text.js';
-import { isRejectedRepeat, write } from '../../write.js';
-import { isDelayed, isWorkflow, runOf } from './facts.js';
-import type { Filter } from './filter.js';
+import { findDenial } from '../../../model/access/permissions.ts';
+import type { PendingReason } from '../../../model/queue.ts';
+import { listSecretIds } from '../../../model/secret.ts';
+import { hasFailedUndo } from '../../../model/steps/undo.ts';
+import { hasBegun } from '../../../model/tasks/attempts.ts';
+import { isCondition, matchesCondition } from '../../../model/tasks/condition.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { BodyOf } from '../../../protocol/http.ts';
+import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.ts';
+import { callApi } from '../../api.ts';
+import { type Caller, toRights } from '../../rights.ts';
+import { clusterNow } from '../../text.ts';
+import { isRejectedRepeat, write } from '../../write.ts';
+import { isDelayed, isWorkflow, runOf } from './facts.ts';
+import type { Filter } from './filter.ts';
 
 export type BulkRequest = Pick<BodyOf<'cancelTasks'>, 'filter' | 'dryRun' | 'cursor'>;
 

@@ -2,13 +2,13 @@
  * The rows for attempts in a task's timeline. `task.attempts` has an entry for each *run*, which is
  * one assignment to a node. An attempt has several runs if its handler was suspended in between.
  */
-import { getShownOutcome } from '../../../model/steps/undo.js';
-import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/tasks/attempts.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { Ago, PageLink } from '../../components/common.js';
-import { ErrorView } from '../../components/error-view.js';
-import type { Bar, TimeRow } from '../../components/time-chart.js';
-import { preciseDuration } from '../../text.js';
+import { getShownOutcome } from '../../../model/steps/undo.ts';
+import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/tasks/attempts.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { Ago, PageLink } from '../../components/common.tsx';
+import { ErrorView } from '../../components/error-view.tsx';
+import type { Bar, TimeRow } from '../../components/time-chart.tsx';
+import { preciseDuration } from '../../text.ts';
 
 type Run = TaskView['attempts'][number];
 

@@ -1,14 +1,14 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { summarizeError } from '../../../model/tasks/error-text.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { ActionButton } from '../../components/action-button.js';
-import { ErrorMessage, TaskLink } from '../../components/common.js';
-import { Dialog } from '../../components/form.js';
-import { count } from '../../text.js';
-import { UnknownOutcome } from '../../write.js';
-import { CANCEL, RUN_NOW, type TaskAction } from './actions.js';
-import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.js';
-import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';
+import { summarizeError } from '../../../model/tasks/error-text.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { ActionButton } from '../../components/action-button.tsx';
+import { ErrorMessage, TaskLink } from '../../components/common.tsx';
+import { Dialog } from '../../components/form.tsx';
+import { count } from '../../text.ts';
+import { UnknownOutcome } from '../../write.ts';
+import { CANCEL, RUN_NOW, type TaskAction } from './actions.ts';
+import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.ts';
+import { FILTER_TITLES, type Filter, type FilterName } from './filter.ts';
 
 /** The dialog goes through `search`, `confirm`, `run` and `report`, in that order. */
 type Phase =

@@ -4,13 +4,13 @@
  *
  * A manager does the work: the plan is a dry run of a bulk route.
  */
-import { MISSING_BULK_ROUTE } from '../../../protocol/routes/tasks.js';
-import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { ApiError } from '../../api.js';
-import type { Caller } from '../../rights.js';
-import { UnknownOutcome } from '../../write.js';
-import { type BulkRequest, canApply, narrow, RUN_NOW, type TaskAction } from './actions.js';
-import { type Filter, toApiQuery } from './filter.js';
+import { MISSING_BULK_ROUTE } from '../../../protocol/routes/tasks.ts';
+import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.ts';
+import { ApiError } from '../../api.ts';
+import type { Caller } from '../../rights.ts';
+import { UnknownOutcome } from '../../write.ts';
+import { type BulkRequest, canApply, narrow, RUN_NOW, type TaskAction } from './actions.ts';
+import { type Filter, toApiQuery } from './filter.ts';
 
 export interface BulkOptions {
   readonly action: TaskAction;

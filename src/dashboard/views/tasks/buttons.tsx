@@ -1,16 +1,16 @@
 import { useState } from 'preact/hooks';
-import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/steps/history.js';
-import { hasFailedUndo } from '../../../model/steps/undo.js';
-import { pluralize } from '../../../model/text/counts.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { ActionButton, ConfirmButton } from '../../components/action-button.js';
-import { ErrorMessage } from '../../components/common.js';
-import { RollbackChoice } from '../../components/workflows/rollback-choice.js';
-import { useAction, useQuery } from '../../hooks.js';
-import type { Caller } from '../../rights.js';
-import { write } from '../../write.js';
-import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.js';
-import { SubmitButton } from './submit-dialog.js';
+import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/steps/history.ts';
+import { hasFailedUndo } from '../../../model/steps/undo.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { ActionButton, ConfirmButton } from '../../components/action-button.tsx';
+import { ErrorMessage } from '../../components/common.tsx';
+import { RollbackChoice } from '../../components/workflows/rollback-choice.tsx';
+import { useAction, useQuery } from '../../hooks.ts';
+import type { Caller } from '../../rights.ts';
+import { write } from '../../write.ts';
+import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.ts';
+import { SubmitButton } from './submit-dialog.tsx';
 
 const POLL_MS = 10_000;
 

@@ -1,16 +1,16 @@
 /** The Details section of a task's page: what the task belongs to, its times and its options. */
 import type { ComponentChildren } from 'preact';
-import { formatOtherOptions } from '../../../model/options/task.js';
-import { type Condition, handlerOf } from '../../../model/task.js';
-import { formatPreemptor } from '../../../model/tasks/preemption.js';
-import { pluralize } from '../../../model/text/counts.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { Ago, Section, TaskLink } from '../../components/common.js';
-import { FactList } from '../../components/fact-list.js';
-import { linkTo } from '../../router.js';
-import { capitalize, count, duration, formatCores, formatDateTime, memory } from '../../text.js';
-import { dueAt, isDelayed, isWorkflow, runOf } from './facts.js';
-import type { Filter } from './filter.js';
+import { formatOtherOptions } from '../../../model/options/task.ts';
+import { type Condition, handlerOf } from '../../../model/task.ts';
+import { formatPreemptor } from '../../../model/tasks/preemption.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { Ago, Section, TaskLink } from '../../components/common.tsx';
+import { FactList } from '../../components/fact-list.tsx';
+import { linkTo } from '../../router.ts';
+import { capitalize, count, duration, formatCores, formatDateTime, memory } from '../../text.ts';
+import { dueAt, isDelayed, isWorkflow, runOf } from './facts.ts';
+import type { Filter } from './filter.ts';
 
 const MAX_DEPENDENCIES_SHOWN = 20;
 

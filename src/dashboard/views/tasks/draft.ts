@@ -3,15 +3,15 @@
  * from an existing task, and `toRequest` turns the form into a request. Common options have their
  * own fields, and the user edits all other options as JSON in the field `more`.
  */
-import { HIDDEN } from '../../../model/access/credentials.js';
-import type { Run } from '../../../model/task.js';
-import { copyOptions, copyRunOptions } from '../../../model/tasks/copy.js';
-import { formatExactDuration } from '../../../model/text/durations.js';
-import { parsePayload, stringifyJson } from '../../../model/util/json-numbers.js';
-import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
-import { formatWords, parseWords } from '../../../protocol/text/run.js';
-import { invalid } from '../../api.js';
-import { toDuration, toNumberOrText } from '../../components/form.js';
+import { HIDDEN } from '../../../model/access/credentials.ts';
+import type { Run } from '../../../model/task.ts';
+import { copyOptions, copyRunOptions } from '../../../model/tasks/copy.ts';
+import { formatExactDuration } from '../../../model/text/durations.ts';
+import { parsePayload, stringifyJson } from '../../../model/util/json-numbers.ts';
+import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.ts';
+import { formatWords, parseWords } from '../../../protocol/text/run.ts';
+import { invalid } from '../../api.ts';
+import { toDuration, toNumberOrText } from '../../components/form.tsx';
 
 export const EMPTY_DRAFT = {
   type: 'handler',

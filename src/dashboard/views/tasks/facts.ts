@@ -1,10 +1,10 @@
 /** Facts about a task that several views derive from its fields. */
 
-import type { Run, WorkflowRun } from '../../../model/task.js';
-import { isFailure } from '../../../model/tasks/attempts.js';
-import { REASON_NAMES } from '../../../model/tasks/condition.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { capitalize, clusterNow, duration } from '../../text.js';
+import type { Run, WorkflowRun } from '../../../model/task.ts';
+import { isFailure } from '../../../model/tasks/attempts.ts';
+import { REASON_NAMES } from '../../../model/tasks/condition.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { capitalize, clusterNow, duration } from '../../text.ts';
 
 export const runOf = ({ run }: { readonly run: unknown }) => run as Run | WorkflowRun;
 

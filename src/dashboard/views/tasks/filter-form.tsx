@@ -3,17 +3,17 @@
  * why a task waits, and covers one or more detailed pending reasons.
  */
 import { useLayoutEffect, useState } from 'preact/hooks';
-import { UNDO_LABELS } from '../../../model/steps/undo.js';
-import { TASK_STATES } from '../../../model/task.js';
-import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.js';
-import { getSelectedKind, type KindFilter } from '../../../model/tasks/kind.js';
-import { type Tab, Tabs } from '../../components/common.js';
-import { Choice, Field, Form } from '../../components/form.js';
-import { formatReason, toListFilter } from '../../conditions.js';
-import { linkTo, navigate } from '../../router.js';
-import { capitalize, count } from '../../text.js';
-import { FILTER_TITLES, type Filter, type FilterName, parseDate } from './filter.js';
-import type { CountTasks } from './total.js';
+import { UNDO_LABELS } from '../../../model/steps/undo.ts';
+import { TASK_STATES } from '../../../model/task.ts';
+import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/tasks/condition.ts';
+import { getSelectedKind, type KindFilter } from '../../../model/tasks/kind.ts';
+import { type Tab, Tabs } from '../../components/common.tsx';
+import { Choice, Field, Form } from '../../components/form.tsx';
+import { formatReason, toListFilter } from '../../conditions.ts';
+import { linkTo, navigate } from '../../router.ts';
+import { capitalize, count } from '../../text.ts';
+import { FILTER_TITLES, type Filter, type FilterName, parseDate } from './filter.ts';
+import type { CountTasks } from './total.ts';
 
 /** The title of each value of `pendingReason`, in the order of their conditions. */
 const PENDING_TITLES: Record<string, string> = {};

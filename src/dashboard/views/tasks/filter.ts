@@ -1,16 +1,16 @@
 /** Reads the filters for tasks from the address, checks them, and converts them for the API. */
 
-import { isId } from '../../../model/ids.js';
-import { PENDING_REASONS } from '../../../model/queue.js';
-import { UNDO_STATES } from '../../../model/steps/undo.js';
-import { TASK_STATES } from '../../../model/task.js';
-import { CONDITIONS, isCondition } from '../../../model/tasks/condition.js';
-import { isFingerprint } from '../../../model/tasks/error-groups.js';
-import { KIND_FILTERS } from '../../../model/tasks/kind.js';
-import { parseDurationMs } from '../../../model/text/durations.js';
-import type { QueryOf } from '../../../protocol/http.js';
-import type { Query } from '../../router.js';
-import { clusterNow } from '../../text.js';
+import { isId } from '../../../model/ids.ts';
+import { PENDING_REASONS } from '../../../model/queue.ts';
+import { UNDO_STATES } from '../../../model/steps/undo.ts';
+import { TASK_STATES } from '../../../model/task.ts';
+import { CONDITIONS, isCondition } from '../../../model/tasks/condition.ts';
+import { isFingerprint } from '../../../model/tasks/error-groups.ts';
+import { KIND_FILTERS } from '../../../model/tasks/kind.ts';
+import { parseDurationMs } from '../../../model/text/durations.ts';
+import type { QueryOf } from '../../../protocol/http.ts';
+import type { Query } from '../../router.ts';
+import { clusterNow } from '../../text.ts';
 
 /** The filters in the address, with their titles. `toApiQuery` converts them for the API. */
 export const FILTER_TITLES = {

@@ -1,9 +1,9 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { ResponseOf } from '../../../protocol/http.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, type ApiInput, callApi, sleep } from '../../api.js';
-import { untilVisible } from '../../hooks.js';
-import { type Filter, toApiQuery } from './filter.js';
+import type { ResponseOf } from '../../../protocol/http.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { type ApiError, type ApiInput, callApi, sleep } from '../../api.ts';
+import { untilVisible } from '../../hooks.ts';
+import { type Filter, toApiQuery } from './filter.ts';
 
 export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
 

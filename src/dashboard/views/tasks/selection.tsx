@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { ActionButton } from '../../components/action-button.js';
-import type { Caller } from '../../rights.js';
-import { count } from '../../text.js';
-import { CANCEL, canApply, narrow, RETRY, RUN_NOW, type TaskAction } from './actions.js';
-import { BulkDialog } from './bulk-dialog.js';
-import { errorOf } from './facts.js';
-import type { Filter } from './filter.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { ActionButton } from '../../components/action-button.tsx';
+import type { Caller } from '../../rights.ts';
+import { count } from '../../text.ts';
+import { CANCEL, canApply, narrow, RETRY, RUN_NOW, type TaskAction } from './actions.ts';
+import { BulkDialog } from './bulk-dialog.tsx';
+import { errorOf } from './facts.ts';
+import type { Filter } from './filter.ts';
 
 /** The ids of the selected rows, or `all` for every task that matches the filter. */
 export type Selection = ReadonlySet<string> | 'all';

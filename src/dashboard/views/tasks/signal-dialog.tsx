@@ -4,13 +4,13 @@
  * question. So the form looks at the task's waits before and after it sends the signal.
  */
 import { useMemo, useRef, useState } from 'preact/hooks';
-import type { CheckpointView } from '../../../protocol/schemas/tasks.js';
-import { callApi, callWithRetries } from '../../api.js';
-import { ErrorMessage } from '../../components/common.js';
-import { Dialog, Field, Form } from '../../components/form.js';
-import { useAction } from '../../hooks.js';
-import { createRequestId, write } from '../../write.js';
-import { parseJson } from './draft.js';
+import type { CheckpointView } from '../../../protocol/schemas/tasks.ts';
+import { callApi, callWithRetries } from '../../api.ts';
+import { ErrorMessage } from '../../components/common.tsx';
+import { Dialog, Field, Form } from '../../components/form.tsx';
+import { useAction } from '../../hooks.ts';
+import { createRequestId, write } from '../../write.ts';
+import { parseJson } from './draft.ts';
 
 const WAIT_HAS_ENDED =
   'The signal was not sent, because the task no longer waits for it. The wait has timed out, or somebody else has answered it.';

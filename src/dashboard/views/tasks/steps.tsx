@@ -1,9 +1,9 @@
-import { describePayload } from '../../../model/tasks/payload.js';
-import { stringifyJson } from '../../../model/util/json-numbers.js';
-import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.js';
-import type { Bar, TimeRow } from '../../components/time-chart.js';
-import { linkTo } from '../../router.js';
-import { duration, formatDateTime, preciseDuration } from '../../text.js';
+import { describePayload } from '../../../model/tasks/payload.ts';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
+import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.ts';
+import type { Bar, TimeRow } from '../../components/time-chart.tsx';
+import { linkTo } from '../../router.ts';
+import { duration, formatDateTime, preciseDuration } from '../../text.ts';
 
 const MAX_VALUE_CHARS = 200;
 

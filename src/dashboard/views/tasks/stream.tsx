@@ -1,9 +1,9 @@
 import { useEffect, useState } from 'preact/hooks';
-import { HANDLER_STEP } from '../../../model/steps/stream.js';
-import type { StreamPage } from '../../../protocol/schemas/task-streams.js';
-import { type ApiError, callApi, isTransient, sleep } from '../../api.js';
-import { ErrorMessage, Section } from '../../components/common.js';
-import { untilVisible } from '../../hooks.js';
+import { HANDLER_STEP } from '../../../model/steps/stream.ts';
+import type { StreamPage } from '../../../protocol/schemas/task-streams.ts';
+import { type ApiError, callApi, isTransient, sleep } from '../../api.ts';
+import { ErrorMessage, Section } from '../../components/common.tsx';
+import { untilVisible } from '../../hooks.ts';
 
 /**
  * The stream is polled, because a request that waited for chunks would occupy one of the browser's

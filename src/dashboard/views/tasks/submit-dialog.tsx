@@ -1,18 +1,18 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { v7 as createUuid } from 'uuid';
-import { inScope, toScope } from '../../../model/access/scope.js';
-import { defaultQueue } from '../../../model/queue.js';
-import { describePayload } from '../../../model/tasks/payload.js';
-import { formatFieldProblem } from '../../../protocol/errors.js';
-import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, invalid } from '../../api.js';
-import { TaskLink } from '../../components/common.js';
-import { Choice, Dialog, Field, Form } from '../../components/form.js';
-import { useAction } from '../../hooks.js';
-import { type Caller, canRunPrograms } from '../../rights.js';
-import { linkTo, navigate } from '../../router.js';
-import { UnknownOutcome, write } from '../../write.js';
-import { type Draft, EMPTY_DRAFT, toDraft, toRequest } from './draft.js';
+import { inScope, toScope } from '../../../model/access/scope.ts';
+import { defaultQueue } from '../../../model/queue.ts';
+import { describePayload } from '../../../model/tasks/payload.ts';
+import { formatFieldProblem } from '../../../protocol/errors.ts';
+import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.ts';
+import { type ApiError, invalid } from '../../api.ts';
+import { TaskLink } from '../../components/common.tsx';
+import { Choice, Dialog, Field, Form } from '../../components/form.tsx';
+import { useAction } from '../../hooks.ts';
+import { type Caller, canRunPrograms } from '../../rights.ts';
+import { linkTo, navigate } from '../../router.ts';
+import { UnknownOutcome, write } from '../../write.ts';
+import { type Draft, EMPTY_DRAFT, toDraft, toRequest } from './draft.ts';
 
 interface Props {
   readonly caller: Caller;

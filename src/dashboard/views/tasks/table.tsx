@@ -1,21 +1,21 @@
 /** The table of the Tasks page, in which the user can select rows for an action. */
 
 import { useMemo, useRef } from 'preact/hooks';
-import { UNDO_LABELS } from '../../../model/steps/undo.js';
-import { getShownAttempt, getShownLimit } from '../../../model/tasks/attempts.js';
-import { summarizeError } from '../../../model/tasks/error-text.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { ActionButton } from '../../components/action-button.js';
-import { Ago, ErrorMessage } from '../../components/common.js';
-import { TaskName } from '../../components/task-name.js';
-import { TaskState } from '../../components/task-state.js';
-import { useAction } from '../../hooks.js';
-import { type Caller, can } from '../../rights.js';
-import { linkTo } from '../../router.js';
-import { clusterNow, formatDateTime, preciseDuration } from '../../text.js';
-import { canApply, RUN_NOW, runNow } from './actions.js';
-import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.js';
-import type { SelectionProps } from './selection.js';
+import { UNDO_LABELS } from '../../../model/steps/undo.ts';
+import { getShownAttempt, getShownLimit } from '../../../model/tasks/attempts.ts';
+import { summarizeError } from '../../../model/tasks/error-text.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { ActionButton } from '../../components/action-button.tsx';
+import { Ago, ErrorMessage } from '../../components/common.tsx';
+import { TaskName } from '../../components/task-name.tsx';
+import { TaskState } from '../../components/task-state.tsx';
+import { useAction } from '../../hooks.ts';
+import { type Caller, can } from '../../rights.ts';
+import { linkTo } from '../../router.ts';
+import { clusterNow, formatDateTime, preciseDuration } from '../../text.ts';
+import { canApply, RUN_NOW, runNow } from './actions.ts';
+import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.ts';
+import type { SelectionProps } from './selection.tsx';
 
 export function TaskTable({
   tasks,

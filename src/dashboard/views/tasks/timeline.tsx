@@ -1,23 +1,23 @@
 import { useEffect, useState } from 'preact/hooks';
-import { describeUnusedSignals } from '../../../model/steps/history.js';
+import { describeUnusedSignals } from '../../../model/steps/history.ts';
 import {
   getShownAttempt,
   getShownLimit,
   MAX_RETAINED_ATTEMPTS,
-} from '../../../model/tasks/attempts.js';
-import { pluralize } from '../../../model/text/counts.js';
-import { addToSum } from '../../../model/util/multimap.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { Section } from '../../components/common.js';
-import { listTimes, TimeChart, type TimeRow } from '../../components/time-chart.js';
-import { useQuery } from '../../hooks.js';
-import type { Caller } from '../../rights.js';
-import { clusterNow, formatDateTime } from '../../text.js';
-import { describeDenial } from './actions.js';
-import { listAttemptRows, mayLackRuns } from './attempts.js';
-import { runOf } from './facts.js';
-import { toStepRow } from './steps.js';
-import { OpenWaits } from './waits.js';
+} from '../../../model/tasks/attempts.ts';
+import { pluralize } from '../../../model/text/counts.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import { Section } from '../../components/common.tsx';
+import { listTimes, TimeChart, type TimeRow } from '../../components/time-chart.tsx';
+import { useQuery } from '../../hooks.ts';
+import type { Caller } from '../../rights.ts';
+import { clusterNow, formatDateTime } from '../../text.ts';
+import { describeDenial } from './actions.ts';
+import { listAttemptRows, mayLackRuns } from './attempts.tsx';
+import { runOf } from './facts.ts';
+import { toStepRow } from './steps.tsx';
+import { OpenWaits } from './waits.tsx';
 
 const POLL_MS = 30_000;
 const PAGE_SIZE = 100;

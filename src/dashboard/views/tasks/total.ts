@@ -1,8 +1,8 @@
-import { type Condition, countCondition, isCondition } from '../../../model/tasks/condition.js';
-import type { Overview } from '../../../protocol/schemas/overview.js';
-import { countConditions } from '../../conditions.js';
-import { useQuery } from '../../hooks.js';
-import type { Filter } from './filter.js';
+import { type Condition, countCondition, isCondition } from '../../../model/tasks/condition.ts';
+import type { Overview } from '../../../protocol/schemas/overview.ts';
+import { countConditions } from '../../conditions.ts';
+import { useQuery } from '../../hooks.ts';
+import type { Filter } from './filter.ts';
 
 const POLL_MS = 3000;
 

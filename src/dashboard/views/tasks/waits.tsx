@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks';
-import { describeWaits, type WaitKind } from '../../../model/steps/history.js';
-import type { CheckpointView } from '../../../protocol/schemas/tasks.js';
-import { ConfirmButton } from '../../components/action-button.js';
-import { ErrorMessage } from '../../components/common.js';
-import { useAction } from '../../hooks.js';
-import { clusterNow, duration, formatDateTime } from '../../text.js';
-import { acceptRejectedRepeat, write } from '../../write.js';
-import { SignalDialog } from './signal-dialog.js';
+import { describeWaits, type WaitKind } from '../../../model/steps/history.ts';
+import type { CheckpointView } from '../../../protocol/schemas/tasks.ts';
+import { ConfirmButton } from '../../components/action-button.tsx';
+import { ErrorMessage } from '../../components/common.tsx';
+import { useAction } from '../../hooks.ts';
+import { clusterNow, duration, formatDateTime } from '../../text.ts';
+import { acceptRejectedRepeat, write } from '../../write.ts';
+import { SignalDialog } from './signal-dialog.tsx';
 
 /** What the task with this id waits for, with a button for each wait that a person can end. */
 export function OpenWaits({

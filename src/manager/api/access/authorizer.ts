@@ -8,25 +8,25 @@
  */
 
 import type { Socket } from 'node:net';
-import { NO_SERVER } from '../../../../raft/ids.js';
-import { clusterDigest } from '../../../client/access/fetch-ca.js';
-import type { Role, Token } from '../../../model/access/credentials.js';
-import type { RequiredRole } from '../../../model/access/permissions.js';
-import type { NodeId } from '../../../model/ids.js';
-import { shell } from '../../../model/text/shell.js';
-import { PROXY_HINT, QuorateError, TOKEN_HINT } from '../../../protocol/errors.js';
-import { hasRoleOrGrant, type Route } from '../../../protocol/routes/route.js';
-import { routes } from '../../../protocol/routes.js';
-import { parseToken } from '../../../protocol/token.js';
-import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
-import type { Keyring } from '../../keys/keyring.js';
-import { parseLogin } from '../../keys/login.js';
-import { hasSecret } from '../../keys/token.js';
-import { hasJoined } from '../../membership/address-book.js';
-import type { Replica } from '../../replica/replica.js';
-import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from '../../shared/roles.js';
-import { CertificateVerifier } from './client-certificate.js';
-import { authenticateNode } from './node-token.js';
+import { NO_SERVER } from '../../../../raft/ids.ts';
+import { clusterDigest } from '../../../client/access/fetch-ca.ts';
+import type { Role, Token } from '../../../model/access/credentials.ts';
+import type { RequiredRole } from '../../../model/access/permissions.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { PROXY_HINT, QuorateError, TOKEN_HINT } from '../../../protocol/errors.ts';
+import { hasRoleOrGrant, type Route } from '../../../protocol/routes/route.ts';
+import { routes } from '../../../protocol/routes.ts';
+import { parseToken } from '../../../protocol/token.ts';
+import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.ts';
+import type { Keyring } from '../../keys/keyring.ts';
+import { parseLogin } from '../../keys/login.ts';
+import { hasSecret } from '../../keys/token.ts';
+import { hasJoined } from '../../membership/address-book.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from '../../shared/roles.ts';
+import { CertificateVerifier } from './client-certificate.ts';
+import { authenticateNode } from './node-token.ts';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;

@@ -8,20 +8,20 @@
 import { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { serverId } from '../../../../raft/ids.js';
-import { ownsNode } from '../../../cluster/commands/nodes/owners.js';
-import type { CertificateAuthority } from '../../../model/access/credentials.js';
-import { nodeId } from '../../../model/ids.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { parseCertificateSubject } from '../../../protocol/certificate-subject.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { Clock } from '../../../shared/clock.js';
-import { formatValidityError } from '../../keys/certificate-time.js';
-import { keyFingerprint } from '../../keys/certificates.js';
-import type { Keyring } from '../../keys/keyring.js';
-import { wasRemoved } from '../../membership/address-book.js';
-import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../../shared/roles.js';
+import { serverId } from '../../../../raft/ids.ts';
+import { ownsNode } from '../../../cluster/commands/nodes/owners.ts';
+import type { CertificateAuthority } from '../../../model/access/credentials.ts';
+import { nodeId } from '../../../model/ids.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { parseCertificateSubject } from '../../../protocol/certificate-subject.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import { formatValidityError } from '../../keys/certificate-time.ts';
+import { keyFingerprint } from '../../keys/certificates.ts';
+import type { Keyring } from '../../keys/keyring.ts';
+import { wasRemoved } from '../../membership/address-book.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { Caller } from '../../shared/roles.ts';
 
 /**
  * A client's certificate. PERF: the certificate is parsed once per connection. Whether it is valid

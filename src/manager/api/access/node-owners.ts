@@ -6,16 +6,16 @@
  * An agent is a manager and a worker in one process. Its node stays reserved while it is down.
  */
 
-import { type ClaimRejection, findOwningAgent } from '../../../cluster/commands/nodes/owners.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { WorkerCredential } from '../../../model/access/credentials.js';
-import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
-import { shell } from '../../../model/text/shell.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { RegisterBody } from '../../../protocol/schemas/workers.js';
-import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../../shared/roles.js';
-import { certificateRevoked } from './client-certificate.js';
+import { type ClaimRejection, findOwningAgent } from '../../../cluster/commands/nodes/owners.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { WorkerCredential } from '../../../model/access/credentials.ts';
+import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { RegisterBody } from '../../../protocol/schemas/workers.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { Caller } from '../../shared/roles.ts';
+import { certificateRevoked } from './client-certificate.ts';
 
 const NAME_RETRY_AFTER_MS = 1000;
 

@@ -3,11 +3,11 @@
  * node token instead, which is a secret that is valid for one node.
  */
 
-import type { NodeId } from '../../../model/ids.js';
-import { hashSecret } from '../../keys/token.js';
-import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../../shared/roles.js';
-import { certificateRevoked } from './client-certificate.js';
+import type { NodeId } from '../../../model/ids.ts';
+import { hashSecret } from '../../keys/token.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { Caller } from '../../shared/roles.ts';
+import { certificateRevoked } from './client-certificate.ts';
 
 /**
  * Hashes the secret of a node token. The record of the node's owner stores this hash where it would

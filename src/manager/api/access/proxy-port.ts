@@ -1,7 +1,7 @@
-import { PROXY_HINT, QuorateError } from '../../../protocol/errors.js';
-import { routes } from '../../../protocol/routes.js';
-import type { Caller } from '../../shared/roles.js';
-import type { AccessRule, Admission } from './authorizer.js';
+import { PROXY_HINT, QuorateError } from '../../../protocol/errors.ts';
+import { routes } from '../../../protocol/routes.ts';
+import type { Caller } from '../../shared/roles.ts';
+import type { AccessRule, Admission } from './authorizer.ts';
 
 /** Adds stricter rules for the proxy port, which anybody on the internet may be able to reach. */
 export function restrictToProxyPort(authorizer: Admission): Admission {

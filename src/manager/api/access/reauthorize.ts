@@ -1,4 +1,4 @@
-import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.ts';
 
 const INTERVAL_MS = 1000;
 const BATCH_SIZE = 500;

@@ -5,20 +5,20 @@
  * channel's `target` holds its URL and credentials, and is null if a restore has left them out.
  */
 
-import type { Channel, ChannelTarget, Delivery } from '../../../model/channel.js';
-import { fieldError } from '../../../protocol/errors.js';
+import type { Channel, ChannelTarget, Delivery } from '../../../model/channel.ts';
+import { fieldError } from '../../../protocol/errors.ts';
 import type {
   ChannelDefinition,
   ChannelView,
   DeliveryView,
-} from '../../../protocol/schemas/channels.js';
-import { hasTarget } from '../../notify/leader.js';
-import { channelNotFound } from '../../shared/errors.js';
-import { measureJson } from '../../shared/json-size.js';
-import { requireDuration } from '../../tasks/options.js';
-import { implement } from '../api.js';
-import type { HandlersOptions } from './options.js';
-import { proposeForRevision, proposeOrThrow } from './propose.js';
+} from '../../../protocol/schemas/channels.ts';
+import { hasTarget } from '../../notify/leader.ts';
+import { channelNotFound } from '../../shared/errors.ts';
+import { measureJson } from '../../shared/json-size.ts';
+import { requireDuration } from '../../tasks/options.ts';
+import { implement } from '../api.ts';
+import type { HandlersOptions } from './options.ts';
+import { proposeForRevision, proposeOrThrow } from './propose.ts';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
   const getChannel = (name: string): Channel => {

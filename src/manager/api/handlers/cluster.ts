@@ -3,35 +3,35 @@
  * Prometheus, and verifications, in which the managers compare their states.
  */
 
-import { NO_SERVER } from '../../../../raft/ids.js';
-import type { RaftStatus } from '../../../../raft/raft-types.js';
-import { raiseVersion } from '../../../cluster/commands/cluster-version.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
-import { EVERYTHING, type Scope, scopeOf } from '../../../model/access/scope.js';
-import type { Command } from '../../../model/command.js';
-import { toWallTime } from '../../../model/dates.js';
-import { getStateLimit } from '../../../model/settings.js';
-import { fieldError, QuorateError } from '../../../protocol/errors.js';
-import type { ResponseOf } from '../../../protocol/http.js';
+import { NO_SERVER } from '../../../../raft/ids.ts';
+import type { RaftStatus } from '../../../../raft/raft-types.ts';
+import { raiseVersion } from '../../../cluster/commands/cluster-version.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.ts';
+import { EVERYTHING, type Scope, scopeOf } from '../../../model/access/scope.ts';
+import type { Command } from '../../../model/command.ts';
+import { toWallTime } from '../../../model/dates.ts';
+import { getStateLimit } from '../../../model/settings.ts';
+import { fieldError, QuorateError } from '../../../protocol/errors.ts';
+import type { ResponseOf } from '../../../protocol/http.ts';
 import type {
   ClusterVersionView,
   ClusterView,
   SettingsView,
-} from '../../../protocol/schemas/cluster.js';
-import type { Verification } from '../../../protocol/schemas/managers.js';
-import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
-import { hasJoined } from '../../membership/address-book.js';
-import { listScrapeTargets } from '../../membership/scrape-targets.js';
-import type { Replica } from '../../replica/replica.js';
-import { getFailureTolerance } from '../../summaries/failure-tolerance.js';
-import { listPauses } from '../../summaries/pauses.js';
-import { countTasks } from '../../summaries/queues.js';
-import { implement } from '../api.js';
-import { toStoreView } from './backups/store.js';
-import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './propose.js';
-import { getClusterRef, requireLeadership } from './read-consistency.js';
+} from '../../../protocol/schemas/cluster.ts';
+import type { Verification } from '../../../protocol/schemas/managers.ts';
+import { heapCapacityFor } from '../../leadership/controllers/state-limit.ts';
+import { hasJoined } from '../../membership/address-book.ts';
+import { listScrapeTargets } from '../../membership/scrape-targets.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { getFailureTolerance } from '../../summaries/failure-tolerance.ts';
+import { listPauses } from '../../summaries/pauses.ts';
+import { countTasks } from '../../summaries/queues.ts';
+import { implement } from '../api.ts';
+import { toStoreView } from './backups/store.ts';
+import type { HandlersOptions } from './options.ts';
+import { proposeOrThrow } from './propose.ts';
+import { getClusterRef, requireLeadership } from './read-consistency.ts';
 
 export function clusterHandlers(options: HandlersOptions) {
   const { replica } = options;

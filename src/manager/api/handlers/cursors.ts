@@ -7,9 +7,9 @@ import {
   compareTimelines,
   formatTimeline,
   parseTimeline,
-} from '../../../protocol/cluster-timeline.js';
-import { fieldError, QuorateError } from '../../../protocol/errors.js';
-import type { Replica } from '../../replica/replica.js';
+} from '../../../protocol/cluster-timeline.ts';
+import { fieldError, QuorateError } from '../../../protocol/errors.ts';
+import type { Replica } from '../../replica/replica.ts';
 
 /** Returns null after the last page. */
 export const formatCursor = ({ members }: Replica, position: string | null): string | null =>

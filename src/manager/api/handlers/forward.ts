@@ -1,8 +1,8 @@
-import { unreachable } from '../../../client/transport/response.js';
-import { fromProblem, QuorateError } from '../../../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../../protocol/http.js';
-import { isWrite, type JsonRoute } from '../../../protocol/routes.js';
-import { stoppingError } from '../../replica/errors.js';
+import { unreachable } from '../../../client/transport/response.ts';
+import { fromProblem, QuorateError } from '../../../protocol/errors.ts';
+import type { RequestInput, ResponseOf } from '../../../protocol/http.ts';
+import { isWrite, type JsonRoute } from '../../../protocol/routes.ts';
+import { stoppingError } from '../../replica/errors.ts';
 import {
   countCharacters,
   MAX_TEXT_DEPTH,
@@ -10,10 +10,10 @@ import {
   NOT_A_NUMBER,
   TOO_DEEP,
   tooDeep,
-} from '../../shared/json-size.js';
-import { requireDuration } from '../../tasks/options.js';
-import type { CallContext } from '../api.js';
-import type { HandlersOptions } from './options.js';
+} from '../../shared/json-size.ts';
+import { requireDuration } from '../../tasks/options.ts';
+import type { CallContext } from '../api.ts';
+import type { HandlersOptions } from './options.ts';
 
 /** A leader that has handed over has at least this long to finish its responses. */
 const CHECK_LEADER_MS = 250;

@@ -13,15 +13,15 @@
  * docs/decisions/cluster.md#requests-that-arrive-late has the reasons and the limits.
  */
 
-import { QuorateError, WrongTermError } from '../../../protocol/errors.js';
+import { QuorateError, WrongTermError } from '../../../protocol/errors.ts';
 import {
   type CallTry,
   TERM_HEADER,
   type WriteStamp,
-} from '../../../protocol/late-write-headers.js';
-import { isSubmit, type RouteName } from '../../../protocol/routes.js';
-import type { Replica } from '../../replica/replica.js';
-import { type Caller, toCallerKey } from '../../shared/roles.js';
+} from '../../../protocol/late-write-headers.ts';
+import { isSubmit, type RouteName } from '../../../protocol/routes.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { type Caller, toCallerKey } from '../../shared/roles.ts';
 
 /** A `RecentTries` remembers at least this many calls, and at most twice as many. */
 export const MIN_REMEMBERED_CALLS = 10_000;

@@ -7,19 +7,19 @@
  * on, `minVoters` is 0.
  */
 
-import type { ServerId } from '../../../../raft/ids.js';
-import type { RaftStatus } from '../../../../raft/raft-types.js';
-import type { ManagerAction } from '../../../model/event-types.js';
-import { formatTimeline } from '../../../protocol/cluster-timeline.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { ManagerView } from '../../../protocol/schemas/managers.js';
+import type { ServerId } from '../../../../raft/ids.ts';
+import type { RaftStatus } from '../../../../raft/raft-types.ts';
+import type { ManagerAction } from '../../../model/event-types.ts';
+import { formatTimeline } from '../../../protocol/cluster-timeline.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { ManagerView } from '../../../protocol/schemas/managers.ts';
 import {
   type AddressBook,
   findManagerByName,
   hasJoined,
   type ManagerEntry,
   parseAddressBook,
-} from '../../membership/address-book.js';
+} from '../../membership/address-book.ts';
 import {
   checkOkToStop,
   join,
@@ -28,12 +28,12 @@ import {
   type ProbedHealth,
   remove,
   setVotes,
-} from '../../membership/requests.js';
-import { probeVoters } from '../../replica/readiness.js';
-import type { Replica } from '../../replica/replica.js';
-import { type CallContext, implement } from '../api.js';
-import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './propose.js';
+} from '../../membership/requests.ts';
+import { probeVoters } from '../../replica/readiness.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { type CallContext, implement } from '../api.ts';
+import type { HandlersOptions } from './options.ts';
+import { proposeOrThrow } from './propose.ts';
 
 export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const { config, members, membership } = replica;

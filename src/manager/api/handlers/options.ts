@@ -1,12 +1,12 @@
-import type { openStore } from '../../../backups/store.js';
-import type { Transport } from '../../../protocol/transport.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { Random } from '../../../shared/random.js';
-import type { AlertSources } from '../../alerts/sources.js';
-import type { Keyring } from '../../keys/keyring.js';
-import type { Notifier } from '../../notify/notifier.js';
-import type { WorkerRequests } from '../workers/requests.js';
+import type { openStore } from '../../../backups/store.ts';
+import type { Transport } from '../../../protocol/transport.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import type { Random } from '../../../shared/random.ts';
+import type { AlertSources } from '../../alerts/sources.ts';
+import type { Keyring } from '../../keys/keyring.ts';
+import type { Notifier } from '../../notify/notifier.ts';
+import type { WorkerRequests } from '../workers/requests.ts';
 
 export interface HandlersOptions extends AlertSources {
   /** For calls to other managers. */

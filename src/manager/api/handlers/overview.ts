@@ -1,24 +1,24 @@
 /** Computes the first page of the dashboard, and serves the alerts. */
 
-import { countPrefetched } from '../../../cluster/queries/tasks/prefetch.js';
-import { isDegraded } from '../../../cluster/state/nodes/failure-rates.js';
-import { countDevices } from '../../../cluster/state/nodes/placement.js';
-import { isQueuePaused } from '../../../cluster/state/queues/shared-limits.js';
-import { getQueueSettings } from '../../../cluster/state/queues/table.js';
-import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { isWithin, scopeOf } from '../../../model/access/scope.js';
-import { isCrashLooping } from '../../../model/nodes/crashes.js';
-import { parsePortKind } from '../../../model/service.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { Overview } from '../../../protocol/schemas/overview.js';
-import { computeAlerts } from '../../alerts/alerts.js';
-import { NO_INPUT } from '../../shared/calls.js';
-import { summarizeQueues } from '../../summaries/queues.js';
-import { type ApiHandlers, implement } from '../api.js';
-import { clusterView } from './cluster.js';
-import { managerHandlers } from './managers.js';
-import type { HandlersOptions } from './options.js';
-import { untilConsistent } from './read-consistency.js';
+import { countPrefetched } from '../../../cluster/queries/tasks/prefetch.ts';
+import { isDegraded } from '../../../cluster/state/nodes/failure-rates.ts';
+import { countDevices } from '../../../cluster/state/nodes/placement.ts';
+import { isQueuePaused } from '../../../cluster/state/queues/shared-limits.ts';
+import { getQueueSettings } from '../../../cluster/state/queues/table.ts';
+import type { ClusterState, NodeEntry } from '../../../cluster/state/state.ts';
+import { isWithin, scopeOf } from '../../../model/access/scope.ts';
+import { isCrashLooping } from '../../../model/nodes/crashes.ts';
+import { parsePortKind } from '../../../model/service.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { Overview } from '../../../protocol/schemas/overview.ts';
+import { computeAlerts } from '../../alerts/alerts.ts';
+import { NO_INPUT } from '../../shared/calls.ts';
+import { summarizeQueues } from '../../summaries/queues.ts';
+import { type ApiHandlers, implement } from '../api.ts';
+import { clusterView } from './cluster.ts';
+import { managerHandlers } from './managers.ts';
+import type { HandlersOptions } from './options.ts';
+import { untilConsistent } from './read-consistency.ts';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;

@@ -3,19 +3,19 @@
  * returns when it applies that command: either a success or a rejection.
  */
 
-import { sameJson } from '../../../cluster/codec/json.js';
-import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
-import { isFirstToJoin } from '../../../cluster/commands/repeated-calls.js';
-import { findTask } from '../../../cluster/queries/views.js';
-import { getRestrictions } from '../../../model/access/permissions.js';
-import type { Command, CommandOf, Outcome, Success } from '../../../model/command.js';
-import type { Json } from '../../../model/task.js';
-import { readValue, type StoredValue } from '../../../model/tasks/payload.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { Replica } from '../../replica/replica.js';
-import { ExpansionBudget } from '../../shared/page-size.js';
-import { type Caller, getActor } from '../../shared/roles.js';
-import { type Proposal, toError } from './rejections.js';
+import { sameJson } from '../../../cluster/codec/json.ts';
+import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.ts';
+import { isFirstToJoin } from '../../../cluster/commands/repeated-calls.ts';
+import { findTask } from '../../../cluster/queries/views.ts';
+import { getRestrictions } from '../../../model/access/permissions.ts';
+import type { Command, CommandOf, Outcome, Success } from '../../../model/command.ts';
+import type { Json } from '../../../model/task.ts';
+import { readValue, type StoredValue } from '../../../model/tasks/payload.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { ExpansionBudget } from '../../shared/page-size.ts';
+import { type Caller, getActor } from '../../shared/roles.ts';
+import { type Proposal, toError } from './rejections.ts';
 
 /** The command with the caller's name and restrictions. */
 export const withCaller = <C extends Command>(command: C, caller: Caller | null): C =>

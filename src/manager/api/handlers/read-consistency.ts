@@ -1,14 +1,14 @@
-import { findTask } from '../../../cluster/queries/views.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
-import { canSee, scopeOf } from '../../../model/access/scope.js';
-import { nodeId as toNodeId, taskId as toTaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { type ClusterRef, formatTimeline } from '../../../protocol/cluster-timeline.js';
-import type { Leadership } from '../../leadership/leadership.js';
-import { stoppingError } from '../../replica/errors.js';
-import type { Replica } from '../../replica/replica.js';
-import { nodeNotFound, taskNotFound } from '../../shared/errors.js';
-import type { Caller } from '../../shared/roles.js';
+import { findTask } from '../../../cluster/queries/views.ts';
+import type { NodeEntry } from '../../../cluster/state/state.ts';
+import { canSee, scopeOf } from '../../../model/access/scope.ts';
+import { nodeId as toNodeId, taskId as toTaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { type ClusterRef, formatTimeline } from '../../../protocol/cluster-timeline.ts';
+import type { Leadership } from '../../leadership/leadership.ts';
+import { stoppingError } from '../../replica/errors.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { nodeNotFound, taskNotFound } from '../../shared/errors.ts';
+import type { Caller } from '../../shared/roles.ts';
 
 /** The default for `limit`. */
 export const DEFAULT_PAGE_SIZE = 100;

@@ -1,19 +1,19 @@
 /** Turns the state machine's rejection of a command into the error that a user sees. */
 
-import { getRule } from '../../../cluster/commands/table.js';
-import { MAX_CHANNELS } from '../../../model/channel.js';
-import type { Command, CommandOf, Rejection } from '../../../model/command.js';
-import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
-import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../model/queue.js';
-import { describeUnset } from '../../../model/secret.js';
+import { getRule } from '../../../cluster/commands/table.ts';
+import { MAX_CHANNELS } from '../../../model/channel.ts';
+import type { Command, CommandOf, Rejection } from '../../../model/command.ts';
+import { MAX_GROUP_LIMITS } from '../../../model/options/queue.ts';
+import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../model/queue.ts';
+import { describeUnset } from '../../../model/secret.ts';
 import {
   HISTORY_LIMITS,
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
-} from '../../../model/steps/history.js';
-import { shell } from '../../../model/text/shell.js';
-import { type ErrorCode, fieldError, QuorateError } from '../../../protocol/errors.js';
-import type { Replica } from '../../replica/replica.js';
+} from '../../../model/steps/history.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { type ErrorCode, fieldError, QuorateError } from '../../../protocol/errors.ts';
+import type { Replica } from '../../replica/replica.ts';
 import {
   channelNotFound,
   nodeNotFound,
@@ -23,10 +23,10 @@ import {
   superseded,
   taskNotFound,
   volumeNotFound,
-} from '../../shared/errors.js';
-import { formatMiB } from '../../shared/heap-capacity.js';
-import { type Caller, outOfScope } from '../../shared/roles.js';
-import { ownershipError } from '../access/node-owners.js';
+} from '../../shared/errors.ts';
+import { formatMiB } from '../../shared/heap-capacity.ts';
+import { type Caller, outOfScope } from '../../shared/roles.ts';
+import { ownershipError } from '../access/node-owners.ts';
 
 /** A command, together with the caller who proposed it and the replica that received it. */
 export interface Proposal {

@@ -1,9 +1,9 @@
 /** Marks the commands that must take effect only once, even if their call is repeated. */
 
-import type { Call, RecordedCall } from '../../../model/repeated-call.js';
-import type { Replica } from '../../replica/replica.js';
-import { toCallerKey } from '../../shared/roles.js';
-import type { CallContext } from '../api.js';
+import type { Call, RecordedCall } from '../../../model/repeated-call.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { toCallerKey } from '../../shared/roles.ts';
+import type { CallContext } from '../api.ts';
 
 /**
  * Returns what the request's command needs as its `call` (model/repeated-call.ts). `subject` says

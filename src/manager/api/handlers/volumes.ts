@@ -13,24 +13,24 @@ import {
   isHome,
   listSetAsideCopies,
   listVolumeUsers,
-} from '../../../cluster/queries/volumes.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../../model/access/scope.js';
-import { toWallTime } from '../../../model/dates.js';
-import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
-import { shell } from '../../../model/text/shell.js';
-import { toLeftoverName, type Volume } from '../../../model/volume.js';
-import { fieldError, QuorateError } from '../../../protocol/errors.js';
-import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
-import { sleep } from '../../../shared/clock.js';
-import type { Replica } from '../../replica/replica.js';
-import { volumeNotFound } from '../../shared/errors.js';
-import { type Caller, getActor } from '../../shared/roles.js';
-import { summarizeVolumeBackups } from '../../summaries/backups.js';
-import { implement } from '../api.js';
-import type { HandlersOptions } from './options.js';
-import { COMMAND_BYTES, proposeOrThrow } from './propose.js';
-import { requireLeadership, untilConsistent } from './read-consistency.js';
+} from '../../../cluster/queries/volumes.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../../model/access/scope.ts';
+import { toWallTime } from '../../../model/dates.ts';
+import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { toLeftoverName, type Volume } from '../../../model/volume.ts';
+import { fieldError, QuorateError } from '../../../protocol/errors.ts';
+import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.ts';
+import { sleep } from '../../../shared/clock.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { volumeNotFound } from '../../shared/errors.ts';
+import { type Caller, getActor } from '../../shared/roles.ts';
+import { summarizeVolumeBackups } from '../../summaries/backups.ts';
+import { implement } from '../api.ts';
+import type { HandlersOptions } from './options.ts';
+import { COMMAND_BYTES, proposeOrThrow } from './propose.ts';
+import { requireLeadership, untilConsistent } from './read-consistency.ts';
 
 /** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */
 const COPY_WAIT_MS = 3000;

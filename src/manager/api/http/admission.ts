@@ -1,15 +1,15 @@
 /** Runs the authorizer for each HTTP request, and stores the caller on the request. */
 
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import type { RequiredRole } from '../../../model/access/permissions.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { Route } from '../../../protocol/routes/route.js';
-import { type RouteName, routes } from '../../../protocol/routes.js';
-import type { LocalUsers } from '../../shared/local-users.js';
-import { ANONYMOUS, type Caller } from '../../shared/roles.js';
-import type { AccessRule, Admission } from '../access/authorizer.js';
-import { MIN_HELD_BYTES } from './body-budget.js';
-import { closeIfBodyIsLarge, mayExceed } from './errors.js';
+import type { RequiredRole } from '../../../model/access/permissions.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { Route } from '../../../protocol/routes/route.ts';
+import { type RouteName, routes } from '../../../protocol/routes.ts';
+import type { LocalUsers } from '../../shared/local-users.ts';
+import { ANONYMOUS, type Caller } from '../../shared/roles.ts';
+import type { AccessRule, Admission } from '../access/authorizer.ts';
+import { MIN_HELD_BYTES } from './body-budget.ts';
+import { closeIfBodyIsLarge, mayExceed } from './errors.ts';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;

@@ -1,10 +1,10 @@
-import { stringifyJson } from '../../../model/util/json-numbers.js';
-import type { RequestInput } from '../../../protocol/http.js';
-import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
-import { tooManyCalls } from '../../shared/errors.js';
-import type { ApiHandlers } from '../api.js';
-import { drained, type RequestContext } from './context.js';
-import { needsDecoding, type Replies } from './replies.js';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
+import type { RequestInput } from '../../../protocol/http.ts';
+import type { AssignmentUpdate } from '../../../protocol/schemas/workers.ts';
+import { tooManyCalls } from '../../shared/errors.ts';
+import type { ApiHandlers } from '../api.ts';
+import { drained, type RequestContext } from './context.ts';
+import { needsDecoding, type Replies } from './replies.ts';
 
 const SHUTDOWN_LINE: AssignmentUpdate = { type: 'end', reason: 'shuttingDown', leader: null };
 

@@ -6,11 +6,11 @@
 import { isUtf8 } from 'node:buffer';
 import type { IncomingHttpHeaders } from 'node:http';
 import type { FastifyInstance } from 'fastify';
-import { parseDocument } from '../../../model/util/json-numbers.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import { keepInputTexts } from '../../../shared/input-texts.js';
-import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
-import { MIN_COUNTED_BYTES, type ParseBudget, scanJson } from './parse-budget.js';
+import { parseDocument } from '../../../model/util/json-numbers.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import { keepInputTexts } from '../../../shared/input-texts.ts';
+import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.ts';
+import { MIN_COUNTED_BYTES, type ParseBudget, scanJson } from './parse-budget.ts';
 
 const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly, however deep they nest. */

@@ -1,8 +1,8 @@
 import { Transform } from 'node:stream';
 import type { FastifyInstance } from 'fastify';
-import { QuorateError } from '../../../protocol/errors.js';
-import { getOldSpaceBytes } from '../../../shared/heap-size.js';
-import { ParseBudget } from './parse-budget.js';
+import { QuorateError } from '../../../protocol/errors.ts';
+import { getOldSpaceBytes } from '../../../shared/heap-size.ts';
+import { ParseBudget } from './parse-budget.ts';
 
 /** How many of the largest bodies can be in memory at once. */
 export const MAX_FULL_SIZE_BODIES = 8;

@@ -1,7 +1,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { type Problem, problem } from '../../../protocol/errors.js';
-import { formatLastResponse, writeProblem } from './errors.js';
+import { type Problem, problem } from '../../../protocol/errors.ts';
+import { formatLastResponse, writeProblem } from './errors.ts';
 
 /** The maximum share of unauthenticated connections, so that they cannot lock others out. */
 const UNAUTHENTICATED_SHARE = 0.1;

@@ -1,11 +1,11 @@
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
-import type { WriteStamp } from '../../../protocol/late-write-headers.js';
-import { FORWARDED_HEADER } from '../../../protocol/routes.js';
-import type { Caller } from '../../shared/roles.js';
-import type { CallContext } from '../api.js';
-import { getCaller } from './admission.js';
-import type { QueuedRequest } from './queueing.js';
+import type { WriteStamp } from '../../../protocol/late-write-headers.ts';
+import { FORWARDED_HEADER } from '../../../protocol/routes.ts';
+import type { Caller } from '../../shared/roles.ts';
+import type { CallContext } from '../api.ts';
+import { getCaller } from './admission.ts';
+import type { QueuedRequest } from './queueing.ts';
 
 /** The reason of every abort. PERF: without a reason, abort() builds an exception with a stack. */
 export const ENDED = new Error('the call has ended');

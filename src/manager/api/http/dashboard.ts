@@ -3,10 +3,10 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { FastifyInstance, FastifyReply } from 'fastify';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { PAGE_ASSETS, PAGES } from '../../../protocol/dashboard-pages.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import { packageRoot } from '../../../shared/package.js';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { PAGE_ASSETS, PAGES } from '../../../protocol/dashboard-pages.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import { packageRoot } from '../../../shared/package.ts';
 
 const PAGE_PATHS = PAGES.flatMap(({ path, detail }) =>
   detail ? [`/${path}`, `/${path}/:id`] : [`/${path}`],

@@ -8,7 +8,7 @@ import {
   type Problem,
   problem,
   QuorateError,
-} from '../../../protocol/errors.js';
+} from '../../../protocol/errors.ts';
 
 export const PROBLEM_TYPE = 'application/problem+json; charset=utf-8';
 

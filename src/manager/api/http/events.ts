@@ -1,14 +1,14 @@
 /** Writes the stream of events (handlers/events/events.ts) to an HTTP response. */
 
 import type { ServerResponse } from 'node:http';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import { type EventLine, isEvent } from '../../../protocol/events.js';
-import type { RequestInput } from '../../../protocol/http.js';
-import type { Clock } from '../../../shared/clock.js';
-import { tooManyCalls } from '../../shared/errors.js';
-import type { ApiHandlers } from '../api.js';
-import { drained, type RequestContext } from './context.js';
-import type { Replies } from './replies.js';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import { type EventLine, isEvent } from '../../../protocol/events.ts';
+import type { RequestInput } from '../../../protocol/http.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import { tooManyCalls } from '../../shared/errors.ts';
+import type { ApiHandlers } from '../api.ts';
+import { drained, type RequestContext } from './context.ts';
+import type { Replies } from './replies.ts';
 
 /** Each reader needs up to some hundred kilobytes. */
 const MAX_READERS = 500;

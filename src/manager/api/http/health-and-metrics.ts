@@ -1,8 +1,8 @@
 import type { FastifyInstance, FastifyReply } from 'fastify';
-import type { RequiredRole } from '../../../model/access/permissions.js';
-import { type Problem, problem } from '../../../protocol/errors.js';
-import { createOpenApi } from '../../../protocol/openapi.js';
-import { sendProblem } from './errors.js';
+import type { RequiredRole } from '../../../model/access/permissions.ts';
+import { type Problem, problem } from '../../../protocol/errors.ts';
+import { createOpenApi } from '../../../protocol/openapi.ts';
+import { sendProblem } from './errors.ts';
 
 export interface Health {
   /** Returns what is wrong with this process, or null. */

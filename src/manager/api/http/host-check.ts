@@ -1,5 +1,5 @@
 import { isIP } from 'node:net';
-import type { Members } from '../../membership/known-managers.js';
+import type { Members } from '../../membership/known-managers.ts';
 
 const MAX_CACHED_HOSTS = 1000;
 

@@ -1,8 +1,8 @@
 import { type TSchema, Type } from 'typebox';
-import { fieldError } from '../../../protocol/errors.js';
-import { type Contract, contracts, type RequestInput } from '../../../protocol/http.js';
-import { type RouteName, routes } from '../../../protocol/routes.js';
-import { compilePruner, compileValidator } from './validate.js';
+import { fieldError } from '../../../protocol/errors.ts';
+import { type Contract, contracts, type RequestInput } from '../../../protocol/http.ts';
+import { type RouteName, routes } from '../../../protocol/routes.ts';
+import { compilePruner, compileValidator } from './validate.ts';
 
 /** The parts of a call as they arrived. A missing part counts as empty. */
 export interface RawInput {

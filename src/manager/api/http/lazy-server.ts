@@ -1,6 +1,6 @@
-import { listenOnSocket } from '../../../../system/local-socket.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { HttpServer } from './server.js';
+import { listenOnSocket } from '../../../../system/local-socket.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import type { HttpServer } from './server.ts';
 
 /**
  * Listens on a local socket that no other process uses. The HTTP server is loaded only at the first

@@ -4,7 +4,7 @@ import {
   MAX_FRAME_BYTES,
   MAX_PAGE_BYTES,
   PAGE_BYTES,
-} from '../../../protocol/log-frames.js';
+} from '../../../protocol/log-frames.ts';
 
 /** Together these pages have at most 16 MiB. Further readers get usual pages. */
 export const MAX_LARGE_PAGES = 32;

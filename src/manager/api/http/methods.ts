@@ -1,9 +1,9 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods } from 'fastify';
-import { asksForPage } from '../../../protocol/dashboard-pages.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { Route } from '../../../protocol/routes/route.js';
-import { routes } from '../../../protocol/routes.js';
-import { DASHBOARD_FILES, sendNotFoundPage } from './dashboard.js';
+import { asksForPage } from '../../../protocol/dashboard-pages.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { Route } from '../../../protocol/routes/route.ts';
+import { routes } from '../../../protocol/routes.ts';
+import { DASHBOARD_FILES, sendNotFoundPage } from './dashboard.ts';
 
 /** The paths outside of the table of routes. */
 const OTHER_PATHS = [

@@ -4,7 +4,7 @@
  */
 
 import { isAscii } from 'node:buffer';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError } from '../../../protocol/errors.ts';
 
 const QUOTE = 0x22;
 const COMMA = 0x2c;

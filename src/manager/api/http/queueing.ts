@@ -4,16 +4,16 @@
  */
 
 import type { FastifyInstance, FastifyRequest } from 'fastify';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { Route } from '../../../protocol/routes/route.js';
-import { BUSY_HEADER, isLongPoll, type RouteName, routes } from '../../../protocol/routes.js';
-import type { Clock } from '../../../shared/clock.js';
-import { classifyByTimeout, PatienceTracker } from '../../overload/caller-timeouts.js';
-import { MAX_DELAY_MS, type Patience } from '../../overload/work-lane.js';
-import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
-import type { CallContext } from '../api.js';
-import { JsonBody, type OpenResponse } from './bodies.js';
-import { getRouteName } from './replies.js';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { Route } from '../../../protocol/routes/route.ts';
+import { BUSY_HEADER, isLongPoll, type RouteName, routes } from '../../../protocol/routes.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import { classifyByTimeout, PatienceTracker } from '../../overload/caller-timeouts.ts';
+import { MAX_DELAY_MS, type Patience } from '../../overload/work-lane.ts';
+import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
+import type { CallContext } from '../api.ts';
+import { JsonBody, type OpenResponse } from './bodies.ts';
+import { getRouteName } from './replies.ts';
 
 /** PERF: a shorter wait does not suggest overload, so the time of its response is not recorded. */
 const MIN_TRACKED_DELAY_MS = 100;

@@ -1,16 +1,16 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
-import { Histogram } from '../../../metrics/histogram.js';
-import { type Problem, problem } from '../../../protocol/errors.js';
-import { LOG_FRAME_TYPE, type RawOutput } from '../../../protocol/log-frames.js';
-import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
-import type { Clock } from '../../../shared/clock.js';
-import { encodeFrame } from '../../../shared/log-frames.js';
-import type { Logger } from '../../../shared/logger.js';
-import { decodeToJson, findHolders } from '../../../shared/payload.js';
-import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
-import { LimitedLog } from '../../shared/log-limit.js';
-import { sendProblem, toProblem } from './errors.js';
-import { serializeResponse } from './result-text.js';
+import { Histogram } from '../../../metrics/histogram.ts';
+import { type Problem, problem } from '../../../protocol/errors.ts';
+import { LOG_FRAME_TYPE, type RawOutput } from '../../../protocol/log-frames.ts';
+import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import { encodeFrame } from '../../../shared/log-frames.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import { decodeToJson, findHolders } from '../../../shared/payload.ts';
+import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
+import { LimitedLog } from '../../shared/log-limit.ts';
+import { sendProblem, toProblem } from './errors.ts';
+import { serializeResponse } from './result-text.ts';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';

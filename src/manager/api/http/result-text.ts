@@ -1,5 +1,5 @@
-import { stringifyJson } from '../../../model/util/json-numbers.js';
-import type { SubmitResult } from '../../../protocol/schemas/tasks.js';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
+import type { SubmitResult } from '../../../protocol/schemas/tasks.ts';
 
 /** PERF: submit results skip JSON.stringify, as ids (ID_PATTERN) and states need no escaping. */
 export function serializeResponse(route: string, response: unknown): string {

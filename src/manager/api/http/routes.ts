@@ -1,18 +1,18 @@
 import type { FastifyInstance } from 'fastify';
-import { contracts, type RequestInput } from '../../../protocol/http.js';
-import { parseStamp, takesStamp } from '../../../protocol/late-write-headers.js';
-import type { Route } from '../../../protocol/routes/route.js';
-import { type RouteName, routes } from '../../../protocol/routes.js';
-import type { CallContext } from '../api.js';
-import type { LocalServerOptions } from '../local.js';
-import type { AssignmentStreams } from './assignments.js';
-import { drained, RequestContext } from './context.js';
-import type { EventStreams } from './events.js';
-import { getInputParser } from './input.js';
-import { LargeLogPages } from './log-pages.js';
-import type { Replies } from './replies.js';
-import type { SubmitSockets } from './submit-sockets.js';
-import { queryCoercion } from './validate.js';
+import { contracts, type RequestInput } from '../../../protocol/http.ts';
+import { parseStamp, takesStamp } from '../../../protocol/late-write-headers.ts';
+import type { Route } from '../../../protocol/routes/route.ts';
+import { type RouteName, routes } from '../../../protocol/routes.ts';
+import type { CallContext } from '../api.ts';
+import type { LocalServerOptions } from '../local.ts';
+import type { AssignmentStreams } from './assignments.ts';
+import { drained, RequestContext } from './context.ts';
+import type { EventStreams } from './events.ts';
+import { getInputParser } from './input.ts';
+import { LargeLogPages } from './log-pages.ts';
+import type { Replies } from './replies.ts';
+import type { SubmitSockets } from './submit-sockets.ts';
+import { queryCoercion } from './validate.ts';
 
 export interface RoutesOptions extends LocalServerOptions {
   readonly assignments: AssignmentStreams;

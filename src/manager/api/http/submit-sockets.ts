@@ -3,25 +3,25 @@
 import type { IncomingMessage } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import { type WebSocket, WebSocketServer } from 'ws';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError } from '../../../protocol/errors.ts';
 import {
   CALL_HEADER,
   parseStamp,
   TERM_HEADER,
   toStampHeaders,
-} from '../../../protocol/late-write-headers.js';
-import type { LocalCall, LocalResponse } from '../../../protocol/local-messages.js';
-import { PAYLOADS_HEADER, routes, TIMEOUT_HEADER } from '../../../protocol/routes.js';
+} from '../../../protocol/late-write-headers.ts';
+import type { LocalCall, LocalResponse } from '../../../protocol/local-messages.ts';
+import { PAYLOADS_HEADER, routes, TIMEOUT_HEADER } from '../../../protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
   OFFER_HEADER,
-} from '../../../protocol/submit-socket.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import { reauthorizePeriodically } from '../access/reauthorize.js';
-import { LocalServer, type LocalServerOptions } from '../local.js';
-import { MIN_HELD_BYTES } from './body-budget.js';
-import type { Connections } from './connections.js';
+} from '../../../protocol/submit-socket.ts';
+import type { Clock, Timer } from '../../../shared/clock.ts';
+import { reauthorizePeriodically } from '../access/reauthorize.ts';
+import { LocalServer, type LocalServerOptions } from '../local.ts';
+import { MIN_HELD_BYTES } from './body-budget.ts';
+import type { Connections } from './connections.ts';
 
 /** A socket is a further connection of its client, so a crowd must not get one each. */
 const SHARE_OF_CONNECTIONS = 0.02;

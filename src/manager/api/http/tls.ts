@@ -2,14 +2,14 @@
 
 import type { Socket } from 'node:net';
 import type { Server, TlsOptions } from 'node:tls';
-import { CLUSTER_NAME } from '../../../client/access/trust.js';
-import { problem, TOKEN_HINT } from '../../../protocol/errors.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { Keyring } from '../../keys/keyring.js';
-import { readPem } from '../../keys/pem-files.js';
-import type { PemFiles } from '../../shared/config.js';
-import { formatLastResponse } from './errors.js';
+import { CLUSTER_NAME } from '../../../client/access/trust.ts';
+import { problem, TOKEN_HINT } from '../../../protocol/errors.ts';
+import type { Clock, Timer } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import type { Keyring } from '../../keys/keyring.ts';
+import { readPem } from '../../keys/pem-files.ts';
+import type { PemFiles } from '../../shared/config.ts';
+import { formatLastResponse } from './errors.ts';
 
 export interface ServerTls {
   readonly ring: Keyring;

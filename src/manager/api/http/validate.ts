@@ -6,10 +6,10 @@
 
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { isFields } from '../../../client/short-forms.js';
-import { didYouMean } from '../../../protocol/did-you-mean.js';
-import type { FieldPath, FieldProblem } from '../../../protocol/errors.js';
-import { describePattern } from '../../../protocol/text/patterns.js';
+import { isFields } from '../../../client/short-forms.ts';
+import { didYouMean } from '../../../protocol/did-you-mean.ts';
+import type { FieldPath, FieldProblem } from '../../../protocol/errors.ts';
+import { describePattern } from '../../../protocol/text/patterns.ts';
 
 /** Returns null if the value is valid, else the first invalid field and what was expected there. */
 export type Validator = (value: unknown) => FieldProblem | null;

@@ -5,21 +5,21 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { parseDocument } from '../../../model/util/json-numbers.js';
-import { OWN_RELEASE } from '../../../model/versions.js';
-import type { ClusterRef } from '../../../protocol/cluster-timeline.js';
+import { parseDocument } from '../../../model/util/json-numbers.ts';
+import { OWN_RELEASE } from '../../../model/versions.ts';
+import type { ClusterRef } from '../../../protocol/cluster-timeline.ts';
 import {
   API_ERRORS,
   isPermanent,
   type Problem,
   problem,
   QuorateError,
-} from '../../../protocol/errors.js';
-import type { RequestInput } from '../../../protocol/http.js';
-import { routes } from '../../../protocol/routes.js';
-import { ClusterRefSchema } from '../../../protocol/schemas/cluster.js';
-import { Id } from '../../../protocol/schemas/common.js';
-import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
+} from '../../../protocol/errors.ts';
+import type { RequestInput } from '../../../protocol/http.ts';
+import { routes } from '../../../protocol/routes.ts';
+import { ClusterRefSchema } from '../../../protocol/schemas/cluster.ts';
+import { Id } from '../../../protocol/schemas/common.ts';
+import type { AssignmentUpdate } from '../../../protocol/schemas/workers.ts';
 import {
   type LeaderInfo,
   parseHeartbeat,
@@ -27,21 +27,21 @@ import {
   WORKER_CONNECT_PATH,
   WORKER_ROUTES,
   type WorkerHeartbeat,
-} from '../../../protocol/worker-messages.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { WorkQueue } from '../../overload/work-queue.js';
-import { LimitedLog } from '../../shared/log-limit.js';
-import { type Caller, requireOwnNode } from '../../shared/roles.js';
-import type { AccessRule } from '../access/authorizer.js';
-import { toWorkerCredential } from '../access/node-owners.js';
-import { reauthorizePeriodically } from '../access/reauthorize.js';
-import type { ApiHandlers, CallContext } from '../api.js';
-import { ENDED } from '../http/context.js';
-import { toProblem } from '../http/errors.js';
-import { getInputParser } from '../http/input.js';
-import { compileValidator } from '../http/validate.js';
-import type { WorkerRequests } from './requests.js';
+} from '../../../protocol/worker-messages.ts';
+import type { Clock, Timer } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import type { WorkQueue } from '../../overload/work-queue.ts';
+import { LimitedLog } from '../../shared/log-limit.ts';
+import { type Caller, requireOwnNode } from '../../shared/roles.ts';
+import type { AccessRule } from '../access/authorizer.ts';
+import { toWorkerCredential } from '../access/node-owners.ts';
+import { reauthorizePeriodically } from '../access/reauthorize.ts';
+import type { ApiHandlers, CallContext } from '../api.ts';
+import { ENDED } from '../http/context.ts';
+import { toProblem } from '../http/errors.ts';
+import { getInputParser } from '../http/input.ts';
+import { compileValidator } from '../http/validate.ts';
+import type { WorkerRequests } from './requests.ts';
 
 const toLeaderMessage = (leader: LeaderInfo): string =>
   JSON.stringify({ leader, release: OWN_RELEASE });

@@ -3,13 +3,13 @@
  * its turn has come, so its kind is recognized here by its first bytes.
  */
 
-import { errorToProblem } from '../../../protocol/errors.js';
-import { getOldSpaceBytes } from '../../../shared/heap-size.js';
-import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
-import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
-import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
-import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';
-import type { AcceptedConnection } from './gateway.js';
+import { errorToProblem } from '../../../protocol/errors.ts';
+import { getOldSpaceBytes } from '../../../shared/heap-size.ts';
+import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
+import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.ts';
+import { MIN_SCANNED_LENGTH } from '../http/bodies.ts';
+import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.ts';
+import type { AcceptedConnection } from './gateway.ts';
 
 /** Enough for any result of 1 MiB. */
 const MIN_BUDGET_BYTES = 40 << 20;

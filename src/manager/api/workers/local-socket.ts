@@ -1,10 +1,10 @@
-import { errorToProblem, isPermanent, type QuorateError } from '../../../protocol/errors.js';
-import type { Socket, SocketEvents } from '../../../protocol/worker-messages.js';
-import type { WorkQueue } from '../../overload/work-queue.js';
-import type { Caller } from '../../shared/roles.js';
-import type { AccessRule, Admission } from '../access/authorizer.js';
-import { type AcceptedConnection, CONNECT_RULE, type WorkerGateway } from './gateway.js';
-import { createInbox, createMessageBudget } from './inbox.js';
+import { errorToProblem, isPermanent, type QuorateError } from '../../../protocol/errors.ts';
+import type { Socket, SocketEvents } from '../../../protocol/worker-messages.ts';
+import type { WorkQueue } from '../../overload/work-queue.ts';
+import type { Caller } from '../../shared/roles.ts';
+import type { AccessRule, Admission } from '../access/authorizer.ts';
+import { type AcceptedConnection, CONNECT_RULE, type WorkerGateway } from './gateway.ts';
+import { createInbox, createMessageBudget } from './inbox.ts';
 
 /** Replaces the WebSocket of a worker whose connections run in the manager's thread. */
 export function openLocalSocket(

@@ -1,10 +1,10 @@
-import { nodeId as toNodeId } from '../../../model/ids.js';
-import { fromProblem, QuorateError } from '../../../protocol/errors.js';
-import type { Transport } from '../../../protocol/transport.js';
-import type { Replica } from '../../replica/replica.js';
-import { checkWorkerCluster } from '../handlers/nodes/check-cluster.js';
-import type { HandlersOptions } from '../handlers/options.js';
-import type { GatewayOptions } from './gateway.js';
+import { nodeId as toNodeId } from '../../../model/ids.ts';
+import { fromProblem, QuorateError } from '../../../protocol/errors.ts';
+import type { Transport } from '../../../protocol/transport.ts';
+import type { Replica } from '../../replica/replica.ts';
+import { checkWorkerCluster } from '../handlers/nodes/check-cluster.ts';
+import type { HandlersOptions } from '../handlers/options.ts';
+import type { GatewayOptions } from './gateway.ts';
 
 /** The gateway's dependencies other than the API handlers. */
 type GatewaySource = Omit<

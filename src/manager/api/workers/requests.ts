@@ -1,20 +1,20 @@
-import { formatFieldProblem } from '../../../protocol/errors.js';
-import { EXEC_WAIT_MS, MAX_EXECS_PER_NODE } from '../../../protocol/exec.js';
-import { MAX_FRAME_BYTES, MAX_PAGE_BYTES, PAGE_BYTES } from '../../../protocol/log-frames.js';
+import { formatFieldProblem } from '../../../protocol/errors.ts';
+import { EXEC_WAIT_MS, MAX_EXECS_PER_NODE } from '../../../protocol/exec.ts';
+import { MAX_FRAME_BYTES, MAX_PAGE_BYTES, PAGE_BYTES } from '../../../protocol/log-frames.ts';
 import {
   type ExecRequest,
   type ExecResponse,
   ExecResponseSchema,
-} from '../../../protocol/schemas/exec.js';
+} from '../../../protocol/schemas/exec.ts';
 import {
   type LogRequest,
   type LogResponse,
   LogResponseSchema,
-} from '../../../protocol/schemas/logs.js';
-import type { ManagerRequest, Socket } from '../../../protocol/worker-messages.js';
-import type { Clock } from '../../../shared/clock.js';
-import { decodeFrame } from '../../../shared/log-frames.js';
-import { compilePruner, compileValidator } from '../http/validate.js';
+} from '../../../protocol/schemas/logs.ts';
+import type { ManagerRequest, Socket } from '../../../protocol/worker-messages.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import { decodeFrame } from '../../../shared/log-frames.ts';
+import { compilePruner, compileValidator } from '../http/validate.ts';
 
 /**
  * `unconnected`: the worker has no connection to this manager. `silent`: the worker did not respond

@@ -2,21 +2,21 @@ import { type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
-import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
-import { SUBMIT_SOCKET_PATH } from '../../../protocol/submit-socket.js';
+import { type Problem, problem, QuorateError } from '../../../protocol/errors.ts';
+import { SUBMIT_SOCKET_PATH } from '../../../protocol/submit-socket.ts';
 import {
   type Socket as MessageSocket,
   WORKER_CONNECT_PATH,
-} from '../../../protocol/worker-messages.js';
-import type { WorkQueue } from '../../overload/work-queue.js';
-import type { LocalUsers } from '../../shared/local-users.js';
-import type { Caller } from '../../shared/roles.js';
-import type { AccessRule, Admission } from '../access/authorizer.js';
-import { writeProblem } from '../http/errors.js';
-import type { HostCheck } from '../http/host-check.js';
-import type { SubmitSockets } from '../http/submit-sockets.js';
-import { ANONYMOUS_PEER, CONNECT_RULE, type RemotePeer, type WorkerGateway } from './gateway.js';
-import { createInbox, createMessageBudget } from './inbox.js';
+} from '../../../protocol/worker-messages.ts';
+import type { WorkQueue } from '../../overload/work-queue.ts';
+import type { LocalUsers } from '../../shared/local-users.ts';
+import type { Caller } from '../../shared/roles.ts';
+import type { AccessRule, Admission } from '../access/authorizer.ts';
+import { writeProblem } from '../http/errors.ts';
+import type { HostCheck } from '../http/host-check.ts';
+import type { SubmitSockets } from '../http/submit-sockets.ts';
+import { ANONYMOUS_PEER, CONNECT_RULE, type RemotePeer, type WorkerGateway } from './gateway.ts';
+import { createInbox, createMessageBudget } from './inbox.ts';
 
 /** A close code of WebSockets (RFC 6455, section 7.4.1). */
 const UNSUPPORTED_DATA = 1003;

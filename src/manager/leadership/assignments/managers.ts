@@ -3,17 +3,17 @@
  * (model/services/managers-variable.ts). They may outlive the managers' addresses, so the leader
  * fills in the current addresses whenever it sends one of their tasks to a worker.
  */
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { getVersion, type Service } from '../../../model/service.js';
-import { fillManagers, rebindManagers } from '../../../model/services/managers-variable.js';
-import type { Task } from '../../../model/task.js';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { getVersion, type Service } from '../../../model/service.ts';
+import { fillManagers, rebindManagers } from '../../../model/services/managers-variable.ts';
+import type { Task } from '../../../model/task.ts';
 import {
   COMMAND_FIELDS,
   type FillableRun,
   mapRunTexts,
-} from '../../../model/workflow-parameters.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { getRolloutVersion } from './services.js';
+} from '../../../model/workflow-parameters.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { getRolloutVersion } from './services.ts';
 
 interface Source {
   readonly state: ClusterState;

@@ -3,10 +3,10 @@
  * must not start any more, for example because its queue was paused, the worker has to hand it
  * back.
  */
-import { mustBeHandedBack } from '../../../cluster/queries/tasks/prefetch.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Command, ReportItem } from '../../../model/command.js';
-import type { Watches } from './watches.js';
+import { mustBeHandedBack } from '../../../cluster/queries/tasks/prefetch.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { Command, ReportItem } from '../../../model/command.ts';
+import type { Watches } from './watches.ts';
 
 /**
  * Called after each batch of this leader. Nothing is stored: after a failover, workers hand back

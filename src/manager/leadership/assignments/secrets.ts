@@ -1,11 +1,11 @@
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { findOutOfScope, scopeOf } from '../../../model/access/scope.js';
-import type { NodeId } from '../../../model/ids.js';
-import { findValue, listSecretIds, type SecretPins } from '../../../model/secret.js';
-import type { Task } from '../../../model/task.js';
-import { isOwnWorker } from '../../../model/worker-features.js';
-import { getRegistry } from '../../../protocol/image-name.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { findOutOfScope, scopeOf } from '../../../model/access/scope.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { findValue, listSecretIds, type SecretPins } from '../../../model/secret.ts';
+import type { Task } from '../../../model/task.ts';
+import { isOwnWorker } from '../../../model/worker-features.ts';
+import { getRegistry } from '../../../protocol/image-name.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
 
 /**
  * Adds the secret values that an attempt needs, and the registry login for its image. If `pins` has

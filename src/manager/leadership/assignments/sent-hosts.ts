@@ -1,13 +1,13 @@
-import { getApplication } from '../../../cluster/queries/deployments/applications.js';
-import { listHosts } from '../../../cluster/queries/services/addresses.js';
-import { isSame } from '../../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+import { getApplication } from '../../../cluster/queries/deployments/applications.ts';
+import { listHosts } from '../../../cluster/queries/services/addresses.ts';
+import { isSame } from '../../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
 import {
   type ApplicationHosts,
   type HostEntry,
   joinsNetwork,
-} from '../../../model/services/addresses.js';
-import type { Task } from '../../../model/task.js';
+} from '../../../model/services/addresses.ts';
+import type { Task } from '../../../model/task.ts';
 
 /** The host names that one worker was sent, for the applications whose containers it was given. */
 export class SentHosts {

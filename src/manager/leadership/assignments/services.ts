@@ -3,13 +3,13 @@
  * that prepare a rollout. Each gets the ports, files, secrets and image of its version of the
  * service. A *preflight* is a task that checks whether a new version can run on a node.
  */
-import { resolveReference } from '../../../cluster/queries/services/addresses.js';
-import { getStartDeadline } from '../../../cluster/queries/services/start-deadlines.js';
-import { toAssignment } from '../../../cluster/queries/views.js';
-import type { Services } from '../../../cluster/state/services/services.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { NodeId, TaskId } from '../../../model/ids.js';
-import { INSTANCE_PROOF_VARIABLE } from '../../../model/node.js';
+import { resolveReference } from '../../../cluster/queries/services/addresses.ts';
+import { getStartDeadline } from '../../../cluster/queries/services/start-deadlines.ts';
+import { toAssignment } from '../../../cluster/queries/views.ts';
+import type { Services } from '../../../cluster/state/services/services.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import { INSTANCE_PROOF_VARIABLE } from '../../../model/node.ts';
 import {
   asRunning,
   getVersion,
@@ -21,17 +21,17 @@ import {
   type Service,
   type ServiceVersion,
   toInstanceSpec,
-} from '../../../model/service.js';
-import { listCoveredPaths } from '../../../model/services/image-volumes.js';
-import { findLocalImage } from '../../../model/services/local-images.js';
-import { TASK_OPTIONS, type Task } from '../../../model/task.js';
-import type { PayloadReader } from '../../../model/tasks/payload.js';
-import { hasRule } from '../../../model/versions.js';
-import { volumesOf } from '../../../model/volume.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { createInstanceProof } from '../../keys/instance-proof.js';
-import { withSecrets } from './secrets.js';
-import { withVolumes } from './volumes.js';
+} from '../../../model/service.ts';
+import { listCoveredPaths } from '../../../model/services/image-volumes.ts';
+import { findLocalImage } from '../../../model/services/local-images.ts';
+import { TASK_OPTIONS, type Task } from '../../../model/task.ts';
+import type { PayloadReader } from '../../../model/tasks/payload.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { volumesOf } from '../../../model/volume.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { createInstanceProof } from '../../keys/instance-proof.ts';
+import { withSecrets } from './secrets.ts';
+import { withVolumes } from './volumes.ts';
 
 /** The addresses, secret variables and files for an instance or a rollout task of a version. */
 function getRunConfig(

@@ -4,45 +4,45 @@
  * sending it. A function named `with…` returns the extended assignment, which may be the same
  * object. A function named `add…` only changes the assignment in place.
  */
-import { sameJson } from '../../../cluster/codec/json.js';
-import { getApplication } from '../../../cluster/queries/deployments/applications.js';
+import { sameJson } from '../../../cluster/codec/json.ts';
+import { getApplication } from '../../../cluster/queries/deployments/applications.ts';
 import {
   getStepKey,
   mayBeKept,
   readHistory,
   readLastEnds,
-} from '../../../cluster/queries/steps/history.js';
-import { declaresPrefetch } from '../../../cluster/queries/tasks/prefetch.js';
+} from '../../../cluster/queries/steps/history.ts';
+import { declaresPrefetch } from '../../../cluster/queries/tasks/prefetch.ts';
 import {
   getDependencyTraces,
   hasResults,
   type Reader,
-} from '../../../cluster/queries/workflows/workflows.js';
-import { getQueueSettings } from '../../../cluster/state/queues/table.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { toWallTime } from '../../../model/dates.js';
-import type { NodeId } from '../../../model/ids.js';
-import { EMPTY_MAP } from '../../../model/options/types.js';
-import { getGroupLimits, queueOf } from '../../../model/queue.js';
-import { paceOf, toTokenBucket } from '../../../model/queues/rate-limit.js';
-import { isLongHistory } from '../../../model/steps/history.js';
-import { chooseRulesVersion } from '../../../model/steps/task-rules.js';
+} from '../../../cluster/queries/workflows/workflows.ts';
+import { getQueueSettings } from '../../../cluster/state/queues/table.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { toWallTime } from '../../../model/dates.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { EMPTY_MAP } from '../../../model/options/types.ts';
+import { getGroupLimits, queueOf } from '../../../model/queue.ts';
+import { paceOf, toTokenBucket } from '../../../model/queues/rate-limit.ts';
+import { isLongHistory } from '../../../model/steps/history.ts';
+import { chooseRulesVersion } from '../../../model/steps/task-rules.ts';
 import {
   type FullTask,
   MAX_JSON_DEPTH,
   TASK_OPTIONS,
   type Task,
   type TaskSpec,
-} from '../../../model/task.js';
-import { hasRule } from '../../../model/versions.js';
-import { arraySize, getArrayIndex, workflowOf } from '../../../model/workflow.js';
-import { fillRun, getCombination } from '../../../model/workflow-parameters.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { countCharacters, measureJson } from '../../shared/json-size.js';
-import { measureView } from '../../shared/page-size.js';
-import { withSecrets } from './secrets.js';
-import { withInstance, withRollout } from './services.js';
-import { withVolumes } from './volumes.js';
+} from '../../../model/task.ts';
+import { hasRule } from '../../../model/versions.ts';
+import { arraySize, getArrayIndex, workflowOf } from '../../../model/workflow.ts';
+import { fillRun, getCombination } from '../../../model/workflow-parameters.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { countCharacters, measureJson } from '../../shared/json-size.ts';
+import { measureView } from '../../shared/page-size.ts';
+import { withSecrets } from './secrets.ts';
+import { withInstance, withRollout } from './services.ts';
+import { withVolumes } from './volumes.ts';
 
 /**
  * Adds the parts of an assignment that depend on more than the task itself: the date of the submit,

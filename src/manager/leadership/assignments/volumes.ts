@@ -1,7 +1,7 @@
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { TaskSpec } from '../../../model/task.js';
-import { toVolumeRef } from '../../../model/volume.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { TaskSpec } from '../../../model/task.ts';
+import { toVolumeRef } from '../../../model/volume.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
 
 /**
  * Adds the ids of the volumes. A volume is neither moved nor deleted while a task is assigned to

@@ -11,26 +11,26 @@
  * received.
  */
 
-import { movesFailingSteps } from '../../../cluster/queries/services/probation.js';
-import { toAssignment } from '../../../cluster/queries/views.js';
-import { getVolumeChanges } from '../../../cluster/queries/volumes.js';
-import type { ClusterState, NodeEntry, RecordLookup } from '../../../cluster/state/state.js';
-import type { TextReader } from '../../../cluster/state/tasks/inputs-on-disk.js';
-import { TransientMap } from '../../../cluster/state/util/transient-map.js';
-import type { Epoch, NodeId, Session, TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { getStopCause, isAtMostOnce, type StopCause } from '../../../model/tasks/attempts.js';
-import type { PayloadReader } from '../../../model/tasks/payload.js';
-import type { VolumeRef } from '../../../model/volume.js';
+import { movesFailingSteps } from '../../../cluster/queries/services/probation.ts';
+import { toAssignment } from '../../../cluster/queries/views.ts';
+import { getVolumeChanges } from '../../../cluster/queries/volumes.ts';
+import type { ClusterState, NodeEntry, RecordLookup } from '../../../cluster/state/state.ts';
+import type { TextReader } from '../../../cluster/state/tasks/inputs-on-disk.ts';
+import { TransientMap } from '../../../cluster/state/util/transient-map.ts';
+import type { Epoch, NodeId, Session, TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { getStopCause, isAtMostOnce, type StopCause } from '../../../model/tasks/attempts.ts';
+import type { PayloadReader } from '../../../model/tasks/payload.ts';
+import type { VolumeRef } from '../../../model/volume.ts';
 import type {
   Assignment,
   AssignmentUpdate,
   HistoryLength,
   StopRequest,
-} from '../../../protocol/schemas/workers.js';
-import { withManagers } from './managers.js';
-import { SentHosts } from './sent-hosts.js';
-import { assignmentBytes, withContext } from './update.js';
+} from '../../../protocol/schemas/workers.ts';
+import { withManagers } from './managers.ts';
+import { SentHosts } from './sent-hosts.ts';
+import { assignmentBytes, withContext } from './update.ts';
 
 export interface WatchSource {
   readonly term: number;

@@ -5,13 +5,13 @@
  * The leader also tracks which assignments each worker has confirmed. If a node is lost, the
  * attempts that its worker never received are released, and do not count against their tasks.
  */
-import { getVolumeChanges } from '../../../cluster/queries/volumes.js';
-import type { Epoch, NodeId, Session, TaskId } from '../../../model/ids.js';
-import type { HostEntry } from '../../../model/services/addresses.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import type { AssignmentUpdate, StopRequest } from '../../../protocol/schemas/workers.js';
-import { Watch, type WatchSource } from './watch.js';
+import { getVolumeChanges } from '../../../cluster/queries/volumes.ts';
+import type { Epoch, NodeId, Session, TaskId } from '../../../model/ids.ts';
+import type { HostEntry } from '../../../model/services/addresses.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import type { AssignmentUpdate, StopRequest } from '../../../protocol/schemas/workers.ts';
+import { Watch, type WatchSource } from './watch.ts';
 
 /**
  * The watches of all nodes, at most one per node. PERF: only the watches with changes or a due

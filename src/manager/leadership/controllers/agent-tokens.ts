@@ -1,4 +1,4 @@
-import type { Controller, ControllerContext } from './controller.js';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /**
  * Revokes the tokens of agents that have left the cluster, and with them their nodes' certificates.

@@ -1,6 +1,6 @@
-import type { ClusterTime } from '../../../model/time.js';
-import type { Timer } from '../../../shared/clock.js';
-import type { ControllerContext, Now } from './controller.js';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { Timer } from '../../../shared/clock.ts';
+import type { ControllerContext, Now } from './controller.ts';
 
 /** Lets a controller with the trigger `iteration` run at a moment between two ticks. */
 export class Alarm {

@@ -1,8 +1,8 @@
-import { nextWaitEndsAt } from '../../../cluster/queries/steps/due-waits.js';
-import { lastClockSegment } from '../../../model/dates.js';
-import { nextDueMs } from '../../../scheduler/timers.js';
-import type { SkewedClock } from '../wall-clocks.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { nextWaitEndsAt } from '../../../cluster/queries/steps/due-waits.ts';
+import { lastClockSegment } from '../../../model/dates.ts';
+import { nextDueMs } from '../../../scheduler/timers.ts';
+import type { SkewedClock } from '../wall-clocks.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 export function describeSkew(name: string, skewMs: number): string {
   const seconds = Math.round(Math.abs(skewMs) / 1000);

@@ -2,16 +2,16 @@
  * Ends the deployments of applications, and takes them back after a failure. The service controller
  * carries out their rollouts. Each step follows from the state, so a new leader simply continues.
  */
-import { findNextStep } from '../../../cluster/commands/deployments/advance.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Command } from '../../../model/command.js';
-import { type DeploymentPlan, getLatest } from '../../../model/deployment.js';
-import type { ScheduleId } from '../../../model/ids.js';
-import { toTriggerTime } from '../../../model/schedule.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { TriggerError } from '../../schedules/cron.js';
-import { nextOccurrence } from '../../schedules/trigger.js';
-import type { Controller } from './controller.js';
+import { findNextStep } from '../../../cluster/commands/deployments/advance.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { Command } from '../../../model/command.ts';
+import { type DeploymentPlan, getLatest } from '../../../model/deployment.ts';
+import type { ScheduleId } from '../../../model/ids.ts';
+import { toTriggerTime } from '../../../model/schedule.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { TriggerError } from '../../schedules/cron.ts';
+import { nextOccurrence } from '../../schedules/trigger.ts';
+import type { Controller } from './controller.ts';
 
 const INTERVAL_MS = 100;
 /** A step can change all services of its application, so one proposal has only a few steps. */

@@ -1,5 +1,5 @@
-import { getDiskLevel, isAtLeast } from '../../shared/disk-space.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { getDiskLevel, isAtLeast } from '../../shared/disk-space.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /**
  * Checks the free space of the managers' disks. If every quorum includes a disk that is out of

@@ -1,6 +1,6 @@
-import type { ManagerAction } from '../../../model/event-types.js';
-import { isVersionUnset } from '../../../model/versions.js';
-import type { Controller, ControllerContext } from './controller.js';
+import type { ManagerAction } from '../../../model/event-types.ts';
+import { isVersionUnset } from '../../../model/versions.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** Records a change of leader in the event log. A single manager's restart is no such change. */
 export function electionEventController({ host, time }: ControllerContext): Controller {

@@ -22,11 +22,11 @@
  * Reasons: docs/decisions/tasks.md#exclusive-leases.
  */
 
-import type { Command } from '../../../model/command.js';
-import type { Epoch } from '../../../model/ids.js';
-import { leaseWaitMs, MAX_LEASE_DURATION_MS } from '../../../model/tasks/lease.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import type { Controller, ControllerContext } from './controller.js';
+import type { Command } from '../../../model/command.ts';
+import type { Epoch } from '../../../model/ids.ts';
+import { leaseWaitMs, MAX_LEASE_DURATION_MS } from '../../../model/tasks/lease.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 const MAX_EXPIRED_PER_TICK = 1000;
 

@@ -1,5 +1,5 @@
-import { sameJson } from '../../../cluster/codec/json.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { sameJson } from '../../../cluster/codec/json.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /**
  * Stores each manager's flags, so that a later leader knows the flags of a manager that is down.

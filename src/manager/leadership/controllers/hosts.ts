@@ -1,4 +1,4 @@
-import type { Controller, ControllerContext } from './controller.js';
+import type { Controller, ControllerContext } from './controller.ts';
 
 const INTERVAL_MS = 500;
 

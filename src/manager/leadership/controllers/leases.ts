@@ -1,4 +1,4 @@
-import type { Controller, ControllerContext } from './controller.js';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** Expires leases, after pending heartbeats were read: a busy leader must not blame its nodes. */
 export function leaseController(context: ControllerContext): Controller {

@@ -1,8 +1,8 @@
-import { isLeftByInstance } from '../../../cluster/queries/services/instance-nodes.js';
-import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { downtimeSince } from '../../../model/dates.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { isLeftByInstance } from '../../../cluster/queries/services/instance-nodes.ts';
+import type { ClusterState, NodeEntry } from '../../../cluster/state/state.ts';
+import { downtimeSince } from '../../../model/dates.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** The number of nodes that one call checks. */
 const MAX_NODES_PER_TICK = 1000;

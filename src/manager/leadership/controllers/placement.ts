@@ -4,16 +4,16 @@
  * proposed anyway, or `reconcile` proposes them after an event has woken this controller. Some
  * obstacles end without an event, so a *sweep* also asks for a pass every second.
  */
-import { anyPlaceable } from '../../../cluster/state/queues/waiting-tasks.js';
-import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
-import type { NodeId } from '../../../model/ids.js';
-import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { findLoneWokenTask, planWokenTask } from '../../../scheduler/lone-wake.js';
-import { Scheduler } from '../../../scheduler/scheduler.js';
-import { isAtLeast } from '../../shared/disk-space.js';
-import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
-import type { Controller, ControllerContext, Decision, Now } from './controller.js';
+import { anyPlaceable } from '../../../cluster/state/queues/waiting-tasks.ts';
+import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.ts';
+import type { AssignedPair, Command, CommandBatch } from '../../../model/command.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { ClusterTime, MonotonicTime } from '../../../model/time.ts';
+import { findLoneWokenTask, planWokenTask } from '../../../scheduler/lone-wake.ts';
+import { Scheduler } from '../../../scheduler/scheduler.ts';
+import { isAtLeast } from '../../shared/disk-space.ts';
+import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.ts';
+import type { Controller, ControllerContext, Decision, Now } from './controller.ts';
 
 const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;

@@ -1,5 +1,5 @@
-import type { Controller } from './controller.js';
-import type { PlacementController } from './placement.js';
+import type { Controller } from './controller.ts';
+import type { PlacementController } from './placement.ts';
 
 /** A generous estimate of the size of a command without its victims, and of each victim. */
 const PART_BYTES = 256;

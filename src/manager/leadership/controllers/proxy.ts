@@ -1,4 +1,4 @@
-import type { Controller, ControllerContext } from './controller.js';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** Records that a proxy has polled, so that the proxy's silence is noticed even after a restart. */
 export const proxyController = ({ host }: ControllerContext): Controller => ({

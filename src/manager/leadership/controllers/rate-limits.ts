@@ -1,6 +1,6 @@
-import { nextLimitOpensAt } from '../../../cluster/state/queues/table.js';
-import { Alarm } from './alarm.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { nextLimitOpensAt } from '../../../cluster/state/queues/table.ts';
+import { Alarm } from './alarm.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 const NEVER = 0;
 

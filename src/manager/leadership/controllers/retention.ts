@@ -16,31 +16,31 @@
  * Each finished task has a *slot* in a record on disk. After a purge, the slot may keep the task's
  * id reserved until `heldUntil`, and a later pass frees it.
  */
-import { holdsTask } from '../../../cluster/codec/records.js';
+import { holdsTask } from '../../../cluster/codec/records.ts';
 import {
   countKeptFailures,
   hasKeptMembers,
   isKeptFailure,
-} from '../../../cluster/queries/tasks/kept-failures.js';
+} from '../../../cluster/queries/tasks/kept-failures.ts';
 import {
   computeExcess,
   isOlderThan,
   MAX_PURGED_TASKS,
   selectPurge,
-} from '../../../cluster/queries/tasks/retention.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+} from '../../../cluster/queries/tasks/retention.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
 import {
   type OutcomeCounts,
   type Slot,
   sumOutcomes,
-} from '../../../cluster/state/tasks/finished.js';
-import type { SlotGroup } from '../../../cluster/state/tasks/pack-header.js';
-import { toSchedulingQueue } from '../../../model/queue.js';
-import { DEFAULT_SETTINGS } from '../../../model/settings.js';
-import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { getClusterFlags, getLargest } from '../../shared/cluster-flags.js';
-import { REPORT_TTL_MS } from '../manager-reports.js';
-import type { Controller, ControllerContext, Decision, Now } from './controller.js';
+} from '../../../cluster/state/tasks/finished.ts';
+import type { SlotGroup } from '../../../cluster/state/tasks/pack-header.ts';
+import { toSchedulingQueue } from '../../../model/queue.ts';
+import { DEFAULT_SETTINGS } from '../../../model/settings.ts';
+import type { ClusterTime, MonotonicTime } from '../../../model/time.ts';
+import { getClusterFlags, getLargest } from '../../shared/cluster-flags.ts';
+import { REPORT_TTL_MS } from '../manager-reports.ts';
+import type { Controller, ControllerContext, Decision, Now } from './controller.ts';
 
 /** The pause after a pass that found little to delete. */
 const IDLE_INTERVAL_MS = 5000;

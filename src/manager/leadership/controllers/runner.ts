@@ -1,8 +1,8 @@
-import type { Outcome } from '../../../model/command.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import type { ControllerName } from '../../shared/config.js';
-import { toFatalError } from '../../shared/fatal-error.js';
-import type { Controller, ControllerContext } from './controller.js';
+import type { Outcome } from '../../../model/command.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import type { ControllerName } from '../../shared/config.ts';
+import { toFatalError } from '../../shared/fatal-error.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 const DEFAULT_COMMAND_BYTES = 128;
 

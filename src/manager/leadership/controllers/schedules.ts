@@ -1,24 +1,24 @@
-import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.js';
-import type { Command } from '../../../model/command.js';
-import { toWallTime } from '../../../model/dates.js';
-import { type ScheduleId, taskId } from '../../../model/ids.js';
+import { ALL_SERVICES } from '../../../cluster/state/queues/paused.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.ts';
+import type { Command } from '../../../model/command.ts';
+import { toWallTime } from '../../../model/dates.ts';
+import { type ScheduleId, taskId } from '../../../model/ids.ts';
 import {
   getWaitingRun,
   MAX_CATCH_UP_RUNS,
   type Schedule,
   type ScheduledRun,
   toTriggerTime,
-} from '../../../model/schedule.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { countTasks } from '../../../model/workflow.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import { TriggerError } from '../../schedules/cron.js';
-import { getDueOccurrences } from '../../schedules/trigger.js';
-import { isAtLeast } from '../../shared/disk-space.js';
-import type { Controller, ControllerContext } from './controller.js';
+} from '../../../model/schedule.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { countTasks } from '../../../model/workflow.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import { TriggerError } from '../../schedules/cron.ts';
+import { getDueOccurrences } from '../../schedules/trigger.ts';
+import { isAtLeast } from '../../shared/disk-space.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** The maximum number of tasks in one proposal. */
 const MAX_TASKS = 2000;

@@ -12,16 +12,16 @@
  * - Other changes of the state happen all the time in a cluster that runs jobs. They shorten the
  *   rest of a steady service (see `isSteady`) to BUSY_REST_MS, and end the rests of the others.
  */
-import { isLeaving, observe } from '../../../cluster/queries/services/services.js';
-import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
-import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
-import type { Command } from '../../../model/command.js';
-import { isLow } from '../../../model/nodes/usage.js';
-import { isRollingOut, type Service } from '../../../model/service.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { planService } from '../../../scheduler/services/reconcile.js';
-import type { ServiceContext } from '../../../scheduler/services/spread.js';
-import type { Controller, ControllerContext, Decision, Now } from './controller.js';
+import { isLeaving, observe } from '../../../cluster/queries/services/services.ts';
+import { ALL_SERVICES } from '../../../cluster/state/queues/paused.ts';
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.ts';
+import type { Command } from '../../../model/command.ts';
+import { isLow } from '../../../model/nodes/usage.ts';
+import { isRollingOut, type Service } from '../../../model/service.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { planService } from '../../../scheduler/services/reconcile.ts';
+import type { ServiceContext } from '../../../scheduler/services/spread.ts';
+import type { Controller, ControllerContext, Decision, Now } from './controller.ts';
 
 /**
  * Work is counted in *visits*, each a look at one instance or node. A pass ends after this many.

@@ -1,8 +1,8 @@
-import { nextWaitEndsAt } from '../../../cluster/queries/steps/due-waits.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { Alarm } from './alarm.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { nextWaitEndsAt } from '../../../cluster/queries/steps/due-waits.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { Alarm } from './alarm.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** However many sleeps end, this controller adds at most one entry to the log in this time. */
 const MIN_GAP_MS = 10;

@@ -1,6 +1,6 @@
-import { stateBytes } from '../../../cluster/state/usage.js';
-import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
-import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
+import { stateBytes } from '../../../cluster/state/usage.ts';
+import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.ts';
+import type { Controller, ControllerContext, LeadershipHost } from './controller.ts';
 
 /**
  * Computes the setting `heapCapacityBytes`: the capacity of the smallest heap among the managers,

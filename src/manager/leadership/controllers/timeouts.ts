@@ -5,15 +5,15 @@
  * is *stuck*.
  */
 
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { Heap } from '../../../cluster/state/util/heap.js';
-import type { Epoch, TaskId } from '../../../model/ids.js';
-import { getMaxStopWait, type StopOrderEntry } from '../../../model/services/stop-order.js';
-import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.js';
-import type { Task } from '../../../model/task.js';
-import { getStopCause, LATE_CALL_IN_BATCH } from '../../../model/tasks/attempts.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import type { Controller, ControllerContext } from './controller.js';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { Heap } from '../../../cluster/state/util/heap.ts';
+import type { Epoch, TaskId } from '../../../model/ids.ts';
+import { getMaxStopWait, type StopOrderEntry } from '../../../model/services/stop-order.ts';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.ts';
+import type { Task } from '../../../model/task.ts';
+import { getStopCause, LATE_CALL_IN_BATCH } from '../../../model/tasks/attempts.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 interface TimeoutEntry {
   at: MonotonicTime;

@@ -3,9 +3,9 @@
  * only as far as every manager's build allows. The first version of a new cluster is set by
  * replica/leader/role.ts.
  */
-import { nextVersionCommand } from '../../../cluster/commands/cluster-version.js';
-import { isVersionUnset } from '../../../model/versions.js';
-import type { Controller, ControllerContext } from './controller.js';
+import { nextVersionCommand } from '../../../cluster/commands/cluster-version.ts';
+import { isVersionUnset } from '../../../model/versions.ts';
+import type { Controller, ControllerContext } from './controller.ts';
 
 /** Raises or confirms the version of the cluster when the managers' builds allow it. */
 export const versionController = ({ host }: ControllerContext): Controller => ({

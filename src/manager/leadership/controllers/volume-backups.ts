@@ -4,16 +4,16 @@ import {
   listBackedUp,
   listWritingServices,
   MAX_BACKUPS_PER_NODE,
-} from '../../../cluster/queries/backups.js';
-import { findVolumeProblem } from '../../../cluster/queries/volumes.js';
-import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { VolumeBackups } from '../../../model/backups/volumes.js';
-import type { Command } from '../../../model/command.js';
-import { isRollingOut, type Service } from '../../../model/service.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { Volume } from '../../../model/volume.js';
-import type { Controller } from './controller.js';
+} from '../../../cluster/queries/backups.ts';
+import { findVolumeProblem } from '../../../cluster/queries/volumes.ts';
+import { ALL_SERVICES } from '../../../cluster/state/queues/paused.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { VolumeBackups } from '../../../model/backups/volumes.ts';
+import type { Command } from '../../../model/command.ts';
+import { isRollingOut, type Service } from '../../../model/service.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { Volume } from '../../../model/volume.ts';
+import type { Controller } from './controller.ts';
 
 const INTERVAL_MS = 1000;
 /** If a restore waited for its node without a limit, it could replace the data days later. */

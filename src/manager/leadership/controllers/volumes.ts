@@ -1,6 +1,6 @@
-import { planVolumes } from '../../../scheduler/nodes/volumes.js';
-import type { Controller, ControllerContext } from './controller.js';
-import type { PlacementController } from './placement.js';
+import { planVolumes } from '../../../scheduler/nodes/volumes.ts';
+import type { Controller, ControllerContext } from './controller.ts';
+import type { PlacementController } from './placement.ts';
 
 /**
  * Chooses the nodes of the volumes that services and tasks name for the first time. A *first

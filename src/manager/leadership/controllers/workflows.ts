@@ -1,4 +1,4 @@
-import type { Controller } from './controller.js';
+import type { Controller } from './controller.ts';
 
 /**
  * Proposes one `tick` after another while the elements of arrays are being created, or while the

@@ -1,5 +1,5 @@
-import type { NodeId, Session } from '../../../model/ids.js';
-import type { MonotonicTime } from '../../../model/time.js';
+import type { NodeId, Session } from '../../../model/ids.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
 
 interface BusyNode {
   readonly session: Session;

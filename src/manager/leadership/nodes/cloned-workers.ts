@@ -12,8 +12,8 @@
  * a new leader gives each node a new lease in which to send a heartbeat.
  */
 
-import type { NodeId } from '../../../model/ids.js';
-import type { MonotonicTime } from '../../../model/time.js';
+import type { NodeId } from '../../../model/ids.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
 
 interface WaitingMachine {
   readonly lastAskedAt: MonotonicTime;

@@ -1,9 +1,9 @@
-import { MIXED_WORK } from '../../../cluster/state/nodes/failure-rates.js';
-import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
-import type { NodeId, TaskId } from '../../../model/ids.js';
-import type { FailureRate } from '../../../model/node.js';
-import { summarizeError } from '../../../model/tasks/error-text.js';
-import type { ClusterTime } from '../../../model/time.js';
+import { MIXED_WORK } from '../../../cluster/state/nodes/failure-rates.ts';
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import type { FailureRate } from '../../../model/node.ts';
+import { summarizeError } from '../../../model/tasks/error-text.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 
 const INTERVAL_MS = 60_000;
 /** A quarter of an hour, of which the last minute is incomplete. */

@@ -1,6 +1,6 @@
-import type { NodeEntry } from '../../../cluster/state/state.js';
-import type { NodeId } from '../../../model/ids.js';
-import type { ClusterTime } from '../../../model/time.js';
+import type { NodeEntry } from '../../../cluster/state/state.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 
 interface FormerWorkers {
   readonly nodes: Set<NodeId>;

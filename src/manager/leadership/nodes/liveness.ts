@@ -26,8 +26,8 @@
  * Leases exist only in the leader's memory. Reasons: docs/decisions/cluster.md#leader-handoff.
  */
 
-import type { NodeId, Session } from '../../../model/ids.js';
-import type { MonotonicTime } from '../../../model/time.js';
+import type { NodeId, Session } from '../../../model/ids.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
 
 export interface LivenessOptions {
   /** A node is lost if it is silent for this long. */

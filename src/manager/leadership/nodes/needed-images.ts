@@ -1,16 +1,16 @@
 /** Workers ask the leader which of their container images they may delete to free disk space. */
-import { findRollbackTarget } from '../../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Service, ServiceVersion } from '../../../model/service.js';
-import type { StoredRun, WorkflowSpec } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { workflowOf } from '../../../model/workflow.js';
+import { findRollbackTarget } from '../../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { Service, ServiceVersion } from '../../../model/service.ts';
+import type { StoredRun, WorkflowSpec } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { workflowOf } from '../../../model/workflow.ts';
 import {
   normalizeImageName,
   omitDefaultRegistry,
   splitImageName,
-} from '../../../protocol/image-name.js';
-import type { LeadershipHost } from '../controllers/controller.js';
+} from '../../../protocol/image-name.ts';
+import type { LeadershipHost } from '../controllers/controller.ts';
 
 const TASKS_PER_SLICE = 2000;
 /** A search's result is cached for this long per full slice, so a costly search runs less often. */

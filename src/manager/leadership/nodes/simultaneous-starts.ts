@@ -5,8 +5,8 @@
  * workers must wait to see whether it connects.
  */
 
-import { type NodeId, parseWorkerId } from '../../../model/ids.js';
-import type { MonotonicTime } from '../../../model/time.js';
+import { type NodeId, parseWorkerId } from '../../../model/ids.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
 
 /** A worker that has not connected after this long has probably died. */
 const MAX_ARRIVAL_MS = 5000;

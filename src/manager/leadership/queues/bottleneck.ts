@@ -1,24 +1,24 @@
 /* Sums up in one line what holds a queue back (cluster/queries/queues/wait-causes.ts). */
 
-import { findGroupAllowance } from '../../../cluster/queries/queues/allowance.js';
+import { findGroupAllowance } from '../../../cluster/queries/queues/allowance.ts';
 import {
   type BacklogPart,
   type CauseContext,
   divideBacklog,
-} from '../../../cluster/queries/queues/wait-causes.js';
-import type { GroupEntry, QueueEntry } from '../../../cluster/state/entries.js';
-import { findGroupLimit, nameGroupLimit } from '../../../cluster/state/queues/groups.js';
-import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
+} from '../../../cluster/queries/queues/wait-causes.ts';
+import type { GroupEntry, QueueEntry } from '../../../cluster/state/entries.ts';
+import { findGroupLimit, nameGroupLimit } from '../../../cluster/state/queues/groups.ts';
+import { ALL_TASKS } from '../../../cluster/state/queues/paused.ts';
 import {
   findQueueBlocker,
   findSpentQueueQuota,
-} from '../../../cluster/state/queues/start-blockers.js';
-import { toWallTime } from '../../../model/dates.js';
-import { getOwnLimits, type RateLimit, type StartLimits } from '../../../model/queue.js';
-import { handlerOf } from '../../../model/task.js';
-import { formatDuration, formatExactDuration } from '../../../model/text/durations.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
+} from '../../../cluster/state/queues/start-blockers.ts';
+import { toWallTime } from '../../../model/dates.ts';
+import { getOwnLimits, type RateLimit, type StartLimits } from '../../../model/queue.ts';
+import { handlerOf } from '../../../model/task.ts';
+import { formatDuration, formatExactDuration } from '../../../model/text/durations.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.ts';
 
 /** PERF: `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
 const MAX_SAMPLED_GROUPS = 200;

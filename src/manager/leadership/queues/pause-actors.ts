@@ -1,9 +1,9 @@
-import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.js';
-import { findEventPack, positionSince } from '../../../cluster/queries/events.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { RecordLookup } from '../../../cluster/state/tasks/finished.js';
-import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import type { ClusterTime } from '../../../model/time.js';
+import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.ts';
+import { findEventPack, positionSince } from '../../../cluster/queries/events.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { RecordLookup } from '../../../cluster/state/tasks/finished.ts';
+import { ANONYMOUS_ACTOR } from '../../../model/event.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 
 /** PERF: events are stored in *packs* of up to 128 KiB, and a thousand queues can be paused. */
 const MAX_PACKS_PER_SECOND = 32;

@@ -1,14 +1,14 @@
-import type { NodeEntry, TaskEntry } from '../../../cluster/state/entries.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { RecordLookup } from '../../../cluster/state/tasks/finished.js';
-import { downtimeSince } from '../../../model/dates.js';
-import { taskId } from '../../../model/ids.js';
-import { isStuck } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { AttemptUsage } from '../../../model/tasks/usage.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { findStalls, type Stall } from './stalls.js';
-import { UsualDurations } from './usual-durations.js';
+import type { NodeEntry, TaskEntry } from '../../../cluster/state/entries.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import type { RecordLookup } from '../../../cluster/state/tasks/finished.ts';
+import { downtimeSince } from '../../../model/dates.ts';
+import { taskId } from '../../../model/ids.ts';
+import { isStuck } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { AttemptUsage } from '../../../model/tasks/usage.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { findStalls, type Stall } from './stalls.ts';
+import { UsualDurations } from './usual-durations.ts';
 
 /** An attempt is *quiet* while it shows no progress. It is never hung before this time. */
 const MIN_QUIET_MS = 30 * 60_000;

@@ -13,29 +13,29 @@
  * that moves is never stalled.
  */
 
-import { canEverRun } from '../../../cluster/queries/volumes.js';
+import { canEverRun } from '../../../cluster/queries/volumes.ts';
 import type {
   GroupEntry,
   NodeEntry,
   QueueEntry,
   SchedulingClass,
   TaskEntry,
-} from '../../../cluster/state/entries.js';
+} from '../../../cluster/state/entries.ts';
 import {
   getCapacity,
   getKeptFrom,
   getUsed,
   isHandlerBusy,
   toAmounts,
-} from '../../../cluster/state/nodes/placement.js';
-import { findGroupLimit, isStopped } from '../../../cluster/state/queues/groups.js';
-import { countActive } from '../../../cluster/state/queues/shared-limits.js';
-import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { getGroupLimits } from '../../../model/queue.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
+} from '../../../cluster/state/nodes/placement.ts';
+import { findGroupLimit, isStopped } from '../../../cluster/state/queues/groups.ts';
+import { countActive } from '../../../cluster/state/queues/shared-limits.ts';
+import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { getGroupLimits } from '../../../model/queue.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
 
 /** The scheduler may not have looked at a task yet that has waited for less than this. */
 const MIN_WAIT_MS = 30_000;

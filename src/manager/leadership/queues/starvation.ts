@@ -7,15 +7,15 @@
  * lack. That is usually slots, but it can be memory or a device. If both queues have about their
  * shares, the cluster is simply too small, and more workers or another weight are the right advice.
  */
-import { canEverRun } from '../../../cluster/queries/volumes.js';
-import type { QueueEntry, SchedulingClass } from '../../../cluster/state/entries.js';
-import { getCapacity, toAmounts } from '../../../cluster/state/nodes/placement.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { inScope, type Scope } from '../../../model/access/scope.js';
-import type { Amounts } from '../../../model/services/replica-places.js';
-import type { QueueView, StarvedBy } from '../../../protocol/schemas/queues.js';
-import { scanNodes } from '../../../scheduler/explain/pending-reason.js';
-import { lacksResource, usesRoom } from './stalls.js';
+import { canEverRun } from '../../../cluster/queries/volumes.ts';
+import type { QueueEntry, SchedulingClass } from '../../../cluster/state/entries.ts';
+import { getCapacity, toAmounts } from '../../../cluster/state/nodes/placement.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../../model/access/scope.ts';
+import type { Amounts } from '../../../model/services/replica-places.ts';
+import type { QueueView, StarvedBy } from '../../../protocol/schemas/queues.ts';
+import { scanNodes } from '../../../scheduler/explain/pending-reason.ts';
+import { lacksResource, usesRoom } from './stalls.ts';
 
 /** Shares vary as tasks end, so a queue must use more than this multiple of the other's share. */
 const UNFAIR_FACTOR = 2;

@@ -1,8 +1,8 @@
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { type RecordLookup, readPack } from '../../../cluster/state/tasks/finished.js';
-import { getSlot, type SlotGroup } from '../../../cluster/state/tasks/pack-header.js';
-import type { Attempt } from '../../../model/task.js';
-import type { ClusterTime } from '../../../model/time.js';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { type RecordLookup, readPack } from '../../../cluster/state/tasks/finished.ts';
+import { getSlot, type SlotGroup } from '../../../cluster/state/tasks/pack-header.ts';
+import type { Attempt } from '../../../model/task.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 
 const MAX_SAMPLES = 100;
 /**

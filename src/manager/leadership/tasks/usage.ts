@@ -1,8 +1,8 @@
-import type { NodeEntry } from '../../../cluster/state/state.js';
-import { type NodeId, taskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/task.js';
-import { type AttemptUsage, HIGH_MEMORY_SHARE } from '../../../model/tasks/usage.js';
-import type { WallTime } from '../../../model/time.js';
+import type { NodeEntry } from '../../../cluster/state/state.ts';
+import { type NodeId, taskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { type AttemptUsage, HIGH_MEMORY_SHARE } from '../../../model/tasks/usage.ts';
+import type { WallTime } from '../../../model/time.ts';
 
 const MAX_HISTORY = 32;
 

@@ -14,9 +14,9 @@
  * new sets.
  */
 
-import type { MonotonicTime } from '../../../model/time.js';
-import { addTo, deleteFrom } from '../../../model/util/multimap.js';
-import type { WaitRequest } from '../../../protocol/schemas/waits.js';
+import type { MonotonicTime } from '../../../model/time.ts';
+import { addTo, deleteFrom } from '../../../model/util/multimap.ts';
+import type { WaitRequest } from '../../../protocol/schemas/waits.ts';
 
 /** The limits of all clients together. */
 export const MAX_WAITS = 100_000;

@@ -1,9 +1,9 @@
-import type { RaftEvent } from '../../../../raft/event.js';
-import { NO_SERVER, type ServerId } from '../../../../raft/ids.js';
-import type { Raft } from '../../../../raft/raft.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import type { PartsContext } from '../context.js';
-import { RecentDurations } from '../recent-durations.js';
+import type { RaftEvent } from '../../../../raft/event.ts';
+import { NO_SERVER, type ServerId } from '../../../../raft/ids.ts';
+import type { Raft } from '../../../../raft/raft.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import type { PartsContext } from '../context.ts';
+import { RecentDurations } from '../recent-durations.ts';
 
 /**
  * The reasons why a manager campaigns, which say how it lost its last leader.

@@ -1,7 +1,7 @@
-import type { RaftEvent, StepResult } from '../../../../raft/event.js';
-import { NO_SERVER, type ServerId } from '../../../../raft/ids.js';
-import type { Raft } from '../../../../raft/raft.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
+import type { RaftEvent, StepResult } from '../../../../raft/event.ts';
+import { NO_SERVER, type ServerId } from '../../../../raft/ids.ts';
+import type { Raft } from '../../../../raft/raft.ts';
+import type { Clock, Timer } from '../../../shared/clock.ts';
 
 /**
  * The delay of the first campaign. It gives the other followers time to notice that the leader is

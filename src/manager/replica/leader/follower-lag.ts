@@ -1,6 +1,6 @@
-import type { ServerId } from '../../../../raft/ids.js';
-import type { RaftStatus } from '../../../../raft/index.js';
-import type { MonotonicTime } from '../../../model/time.js';
+import type { ServerId } from '../../../../raft/ids.ts';
+import type { RaftStatus } from '../../../../raft/index.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
 
 interface Peer {
   /** The peer has all entries that the log held at this time. */

@@ -1,6 +1,6 @@
-import type { ServerId } from '../../../../raft/ids.js';
-import type { Message } from '../../../../raft/message.js';
-import type { Timing } from '../../shared/config.js';
+import type { ServerId } from '../../../../raft/ids.ts';
+import type { Message } from '../../../../raft/message.ts';
+import type { Timing } from '../../shared/config.ts';
 
 /**
  * The grace period is this multiple of the observed delay, because the next pause of a busy

@@ -1,20 +1,20 @@
-import type { Configuration } from '../../../../raft/entry.js';
-import type { LogIndex, ServerId } from '../../../../raft/ids.js';
-import type { RaftStatus } from '../../../../raft/index.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { ManagerEntry } from '../../membership/address-book.js';
-import { reconcile } from '../../membership/reconcile.js';
+import type { Configuration } from '../../../../raft/entry.ts';
+import type { LogIndex, ServerId } from '../../../../raft/ids.ts';
+import type { RaftStatus } from '../../../../raft/index.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { ManagerEntry } from '../../membership/address-book.ts';
+import { reconcile } from '../../membership/reconcile.ts';
 import {
   type MemberChangeRequest,
   type MembershipDecision,
   move,
   type PeerHealth,
-} from '../../membership/requests.js';
-import type { PeerTransport } from '../../peers/transport.js';
-import { LimitedLog } from '../../shared/log-limit.js';
-import type { PartsContext } from '../context.js';
-import { ReplicationLag } from './follower-lag.js';
+} from '../../membership/requests.ts';
+import type { PeerTransport } from '../../peers/transport.ts';
+import { LimitedLog } from '../../shared/log-limit.ts';
+import type { PartsContext } from '../context.ts';
+import { ReplicationLag } from './follower-lag.ts';
 
 export interface MembershipHost
   extends Pick<PartsContext, 'self' | 'clock' | 'logger' | 'members' | 'step'> {

@@ -1,6 +1,6 @@
-import { NO_SERVER, type ServerId } from '../../../../raft/ids.js';
-import { sleep } from '../../../shared/clock.js';
-import type { PartsContext } from '../context.js';
+import { NO_SERVER, type ServerId } from '../../../../raft/ids.ts';
+import { sleep } from '../../../shared/clock.ts';
+import type { PartsContext } from '../context.ts';
 
 const POLL_MS = 2;
 

@@ -3,10 +3,10 @@
  * its whole state instead. Any manager may have to take either side. This is what both share.
  */
 
-import type { LogIndex, ServerId, Term } from '../../../../raft/ids.js';
-import type { InstallSnapshot } from '../../../../raft/message.js';
-import type { StorageError } from '../../../../storage/storage.js';
-import type { PartsContext } from '../context.js';
+import type { LogIndex, ServerId, Term } from '../../../../raft/ids.ts';
+import type { InstallSnapshot } from '../../../../raft/message.ts';
+import type { StorageError } from '../../../../storage/storage.ts';
+import type { PartsContext } from '../context.ts';
 
 export interface SnapshotHost
   extends Pick<PartsContext, 'storage' | 'transport' | 'clock' | 'logger' | 'self'> {

@@ -3,13 +3,13 @@
  * it writes them beside its old state, and installs the snapshot once it is complete. If the
  * connection breaks, the stage is kept for a while, so that the next stream can resume.
  */
-import type { SnapshotMeta } from '../../../../raft/entry.js';
-import type { LogIndex, ServerId, Term } from '../../../../raft/ids.js';
-import type { InstallSnapshot } from '../../../../raft/message.js';
-import { type SnapshotStage, StorageError } from '../../../../storage/storage.js';
-import type { Timer } from '../../../shared/clock.js';
-import type { IncomingChunks } from '../../peers/transport.js';
-import { AbandonedStreamError, type SnapshotHost } from './host.js';
+import type { SnapshotMeta } from '../../../../raft/entry.ts';
+import type { LogIndex, ServerId, Term } from '../../../../raft/ids.ts';
+import type { InstallSnapshot } from '../../../../raft/message.ts';
+import { type SnapshotStage, StorageError } from '../../../../storage/storage.ts';
+import type { Timer } from '../../../shared/clock.ts';
+import type { IncomingChunks } from '../../peers/transport.ts';
+import { AbandonedStreamError, type SnapshotHost } from './host.ts';
 
 /** How long the receiver keeps what it has staged of a broken stream. */
 const STAGE_TTL_MS = 60_000;

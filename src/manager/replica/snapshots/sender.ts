@@ -2,10 +2,10 @@
  * Streams the leader's whole state to followers that need entries which are no longer in the log.
  * If a stream breaks, its snapshot stays open for a while, so that the next stream can resume.
  */
-import type { ServerId, Term } from '../../../../raft/ids.js';
-import { type SnapshotReader, StorageError } from '../../../../storage/storage.js';
-import type { Timer } from '../../../shared/clock.js';
-import { AbandonedStreamError, type SnapshotHost } from './host.js';
+import type { ServerId, Term } from '../../../../raft/ids.ts';
+import { type SnapshotReader, StorageError } from '../../../../storage/storage.ts';
+import type { Timer } from '../../../shared/clock.ts';
+import { AbandonedStreamError, type SnapshotHost } from './host.ts';
 
 /**
  * How long the sender keeps a snapshot open, so that a broken stream can resume. An open snapshot

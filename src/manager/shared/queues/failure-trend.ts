@@ -15,9 +15,9 @@
  *   several.
  * - Lasting: At least ten attempts have failed, and the first of them failed at least 30 s ago.
  */
-import type { TryOutcome } from '../../../model/tasks/attempts.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { Figures } from './figures.js';
+import type { TryOutcome } from '../../../model/tasks/attempts.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { Figures } from './figures.ts';
 
 export const FAILING_WINDOW_MS = 120_000;
 const MIN_FAILURE_RATE = 0.8;

@@ -1,5 +1,5 @@
-import { EVERYTHING, inScope, type Scope } from '../../../model/access/scope.js';
-import { MAX_QUEUES } from '../../../model/queue.js';
+import { EVERYTHING, inScope, type Scope } from '../../../model/access/scope.ts';
+import { MAX_QUEUES } from '../../../model/queue.ts';
 
 export const createFigures = () => ({
   /** The highest number of due tasks that was sampled. */

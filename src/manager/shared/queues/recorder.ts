@@ -4,23 +4,23 @@
  * *interval* of each *range*. For example, the range of one hour has 60 intervals of one minute.
  */
 
-import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
-import type { Scope } from '../../../model/access/scope.js';
-import { lastClockSegment, toWallTime } from '../../../model/dates.js';
-import { MAX_QUEUES } from '../../../model/queue.js';
-import type { TryOutcome } from '../../../model/tasks/attempts.js';
-import { isJob } from '../../../model/tasks/kind.js';
-import type { ClusterTime } from '../../../model/time.js';
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.ts';
+import type { Scope } from '../../../model/access/scope.ts';
+import { lastClockSegment, toWallTime } from '../../../model/dates.ts';
+import { MAX_QUEUES } from '../../../model/queue.ts';
+import type { TryOutcome } from '../../../model/tasks/attempts.ts';
+import { isJob } from '../../../model/tasks/kind.ts';
+import type { ClusterTime } from '../../../model/time.ts';
 import type {
   QueueHistory,
   Throughput,
   ThroughputRange,
-} from '../../../protocol/schemas/overview.js';
-import type { QueueActivityView } from '../../../protocol/schemas/queues.js';
-import { NodeTimes } from '../times/node-times.js';
-import { QueueTimes } from '../times/queue-times.js';
-import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.js';
-import { addFigures, Bucket, createFigures, type Figures } from './figures.js';
+} from '../../../protocol/schemas/overview.ts';
+import type { QueueActivityView } from '../../../protocol/schemas/queues.ts';
+import { NodeTimes } from '../times/node-times.ts';
+import { QueueTimes } from '../times/queue-times.ts';
+import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.ts';
+import { addFigures, Bucket, createFigures, type Figures } from './figures.ts';
 
 /** How often the backlog is sampled. The interval of each range is a multiple of it. */
 const SAMPLE_MS = 10_000;

@@ -1,4 +1,4 @@
-import type { Percentiles } from '../../../protocol/schemas/task-times.js';
+import type { Percentiles } from '../../../protocol/schemas/task-times.ts';
 
 /** Each bucket ends a tenth later than the bucket before it, so an estimate is off by 5 % at most. */
 const GROWTH = 1.1;

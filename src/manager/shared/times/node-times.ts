@@ -10,11 +10,11 @@
  * The result only informs people.
  */
 
-import type { NodeId } from '../../../model/ids.js';
-import type { ClusterTime } from '../../../model/time.js';
-import { getOrCreate } from '../../../model/util/multimap.js';
-import type { HandlerRunTime } from '../../../protocol/schemas/task-times.js';
-import { RecentPeriods } from './recent-periods.js';
+import type { NodeId } from '../../../model/ids.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import { getOrCreate } from '../../../model/util/multimap.ts';
+import type { HandlerRunTime } from '../../../protocol/schemas/task-times.ts';
+import { RecentPeriods } from './recent-periods.ts';
 
 /** A period has room for this many pairs of a handler and a node. Each takes about 300 bytes. */
 export const MAX_PAIRS = 10_000;

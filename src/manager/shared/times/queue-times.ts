@@ -1,8 +1,8 @@
-import type { ClusterEvent } from '../../../cluster/state/state.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { QueueTimesView, SlowTask } from '../../../protocol/schemas/task-times.js';
-import { Distribution } from './distribution.js';
-import { RecentPeriods } from './recent-periods.js';
+import type { ClusterEvent } from '../../../cluster/state/state.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { QueueTimesView, SlowTask } from '../../../protocol/schemas/task-times.ts';
+import { Distribution } from './distribution.ts';
+import { RecentPeriods } from './recent-periods.ts';
 
 type Finished = Extract<ClusterEvent, { type: 'finished' }>;
 

@@ -1,4 +1,4 @@
-import type { ClusterTime } from '../../../model/time.js';
+import type { ClusterTime } from '../../../model/time.ts';
 
 const PERIOD_MS = 300_000;
 const PERIODS = 3;

@@ -1,5 +1,5 @@
 import { rmSync, writeFileSync } from 'node:fs';
-import { tryReadFile } from '../../../shared/try-read.js';
+import { tryReadFile } from '../../../shared/try-read.ts';
 
 /**
  * A file which says that the engine may have instances that the next worker process can

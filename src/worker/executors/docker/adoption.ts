@@ -6,21 +6,21 @@
  * labels. Those values are read back from the container itself.
  */
 
-import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
-import { isSecretId } from '../../../model/secret.js';
-import type { ContainerRun } from '../../../model/task.js';
-import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/workflow-parameters.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { AttemptResources } from '../../resources/attempt-resources.js';
-import { listSecretVariables } from '../../resources/attempt-resources.js';
-import { recoverSecrets } from '../../resources/resolve-run.js';
-import type { AdoptedAttempt } from '../executor.js';
-import type { ContainerSummary } from './api-types.js';
-import type { DockerClient } from './client.js';
-import type { PulledImages } from './images/cleanup.js';
-import { findDetourLink, whileCopying } from './mounts/detour.js';
-import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
-import { fetchValueFile } from './results-archive.js';
+import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.ts';
+import { isSecretId } from '../../../model/secret.ts';
+import type { ContainerRun } from '../../../model/task.ts';
+import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/workflow-parameters.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import { listSecretVariables } from '../../resources/attempt-resources.ts';
+import { recoverSecrets } from '../../resources/resolve-run.ts';
+import type { AdoptedAttempt } from '../executor.ts';
+import type { ContainerSummary } from './api-types.ts';
+import type { DockerClient } from './client.ts';
+import type { PulledImages } from './images/cleanup.ts';
+import { findDetourLink, whileCopying } from './mounts/detour.ts';
+import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.ts';
+import { fetchValueFile } from './results-archive.ts';
 
 export const WORKER_LABEL = 'quorate.worker';
 export const CLUSTER_LABEL = 'quorate.cluster';

@@ -17,12 +17,12 @@
  * An exclusive attempt also has a *watchdog*, a process that kills the container when the attempt's
  * lease ends. A *preflight* only creates a container, to check that a new version could run here.
  */
-import type { ContainerRun } from '../../../model/task.js';
-import type { ExecSpec } from '../../../protocol/schemas/exec.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { pause, type Timer, waitAtMost } from '../../../shared/clock.js';
-import type { ResourceSample } from '../../resources/cgroups.js';
-import type { CommandOutput, RunningCommand } from '../command.js';
+import type { ContainerRun } from '../../../model/task.ts';
+import type { ExecSpec } from '../../../protocol/schemas/exec.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { pause, type Timer, waitAtMost } from '../../../shared/clock.ts';
+import type { ResourceSample } from '../../resources/cgroups.ts';
+import type { CommandOutput, RunningCommand } from '../command.ts';
 import {
   asUnstarted,
   CheckNotRunError,
@@ -34,29 +34,29 @@ import {
   type RunningAttempt,
   type StopReason,
   stoppedOutcome,
-} from '../executor.js';
-import { exclusiveUnsupported } from '../watchdog.js';
-import type { ContainerState } from './api-types.js';
-import { DockerApiError, DockerUnavailableError } from './client.js';
-import { startContainerCommand } from './command.js';
-import { ContainerMeter } from './container-meter.js';
-import { ContainerSetup } from './container-setup.js';
-import type { AttemptContext } from './context.js';
-import { toErrorOutcome } from './exits/error-outcome.js';
-import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.js';
-import { countMachineOomKills } from './exits/oom-kills.js';
-import { withMark } from './exits/stop-marks.js';
+} from '../executor.ts';
+import { exclusiveUnsupported } from '../watchdog.ts';
+import type { ContainerState } from './api-types.ts';
+import { DockerApiError, DockerUnavailableError } from './client.ts';
+import { startContainerCommand } from './command.ts';
+import { ContainerMeter } from './container-meter.ts';
+import { ContainerSetup } from './container-setup.ts';
+import type { AttemptContext } from './context.ts';
+import { toErrorOutcome } from './exits/error-outcome.ts';
+import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.ts';
+import { countMachineOomKills } from './exits/oom-kills.ts';
+import { withMark } from './exits/stop-marks.ts';
 import {
   findHealthCheck,
   listExposedPorts,
   listReportedVolumes,
   pinImage,
-} from './images/image.js';
-import type { ImageRequest } from './images/origin.js';
-import { ContainerOutput } from './logs/output.js';
-import { checkCreated } from './preflight.js';
-import { RestartWatch } from './restart-watch.js';
-import { openResultsFile } from './results-archive.js';
+} from './images/image.ts';
+import type { ImageRequest } from './images/origin.ts';
+import { ContainerOutput } from './logs/output.ts';
+import { checkCreated } from './preflight.ts';
+import { RestartWatch } from './restart-watch.ts';
+import { openResultsFile } from './results-archive.ts';
 
 /** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;

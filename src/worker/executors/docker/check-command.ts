@@ -1,7 +1,7 @@
 import { addAbortSignal } from 'node:stream';
 import type Docker from 'dockerode';
-import { sleep, systemClock } from '../../../shared/clock.js';
-import type { CommandRunner } from '../executor.js';
+import { sleep, systemClock } from '../../../shared/clock.ts';
+import type { CommandRunner } from '../executor.ts';
 
 const MAX_OUTPUT_CHARS = 65_536;
 const START_POLL_MS = 100;

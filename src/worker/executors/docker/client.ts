@@ -12,19 +12,19 @@ import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { inspect, promisify } from 'node:util';
 import type Docker from 'dockerode';
-import type { MonotonicTime, WallTime } from '../../../model/time.js';
-import { splitImageName } from '../../../protocol/image-name.js';
-import { LineSplitter } from '../../../protocol/ndjson.js';
-import type { TerminalSize } from '../../../protocol/schemas/exec.js';
-import { type Clock, sleep, systemClock, type Timer } from '../../../shared/clock.js';
+import type { MonotonicTime, WallTime } from '../../../model/time.ts';
+import { splitImageName } from '../../../protocol/image-name.ts';
+import { LineSplitter } from '../../../protocol/ndjson.ts';
+import type { TerminalSize } from '../../../protocol/schemas/exec.ts';
+import { type Clock, sleep, systemClock, type Timer } from '../../../shared/clock.ts';
 import {
   findCgroupOf,
   measureGroup,
   type ResourceSample,
   toMemoryFigures,
-} from '../../resources/cgroups.js';
-import type { CommandRunner } from '../executor.js';
-import { signalNumber } from '../signals.js';
+} from '../../resources/cgroups.ts';
+import type { CommandRunner } from '../executor.ts';
+import { signalNumber } from '../signals.ts';
 import type {
   ContainerDetails,
   ContainerEvent,
@@ -36,10 +36,10 @@ import type {
   ImageDetails,
   NetworkDetails,
   PullEvent,
-} from './api-types.js';
-import { runCheckCommand } from './check-command.js';
-import type { RegistryLogin } from './docker-config.js';
-import { type EngineClaim, findUnreportedExit } from './exits/unreported-exit.js';
+} from './api-types.ts';
+import { runCheckCommand } from './check-command.ts';
+import type { RegistryLogin } from './docker-config.ts';
+import { type EngineClaim, findUnreportedExit } from './exits/unreported-exit.ts';
 
 /** The engine rejected a call, with this HTTP status and message. */
 export class DockerApiError extends Error {

@@ -1,12 +1,12 @@
 import { join } from 'node:path';
-import { tryReadFile } from '../../../shared/try-read.js';
+import { tryReadFile } from '../../../shared/try-read.ts';
 import {
   type CgroupPath,
   findCgroupOf,
   measureGroup,
   type ResourceSample,
-} from '../../resources/cgroups.js';
-import type { DockerClient } from './client.js';
+} from '../../resources/cgroups.ts';
+import type { DockerClient } from './client.ts';
 
 /**
  * A container's Linux control groups. Version 1 of control groups counts processor time in a

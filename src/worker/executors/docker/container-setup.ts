@@ -12,33 +12,33 @@
  */
 
 import type { FileHandle } from 'node:fs/promises';
-import { listTmpfsTargets } from '../../../model/options/engine.js';
-import { hasPermissions } from '../../../model/service.js';
-import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { pause } from '../../../shared/clock.js';
-import { jitter, systemRandom } from '../../../shared/random.js';
-import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
-import type { ExecutorHooks } from '../executor.js';
-import { writeResults } from '../results.js';
-import { DockerApiError, ORIGINAL_IMAGE_LABEL } from './client.js';
-import type { AttemptContext } from './context.js';
-import { buildCreateRequest } from './create-request.js';
-import { NETWORK_NOT_FOUND } from './exits/error-outcome.js';
-import { pullImage } from './images/pull.js';
-import { refuseUncoveredVolumes } from './images/uncovered-volumes.js';
-import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './logs/output.js';
-import { type Detour, findEnclosedFiles, prepareDetour, whileCopying } from './mounts/detour.js';
-import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
-import { prepareMounts } from './mounts/image-mounts.js';
-import type { LateMounts } from './mounts/late-mounts.js';
-import { createMountPoints } from './mounts/mount-points.js';
+import { listTmpfsTargets } from '../../../model/options/engine.ts';
+import { hasPermissions } from '../../../model/service.ts';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { pause } from '../../../shared/clock.ts';
+import { jitter, systemRandom } from '../../../shared/random.ts';
+import { getWritableMounts, type WriteAccess } from '../../resources/directories.ts';
+import type { ExecutorHooks } from '../executor.ts';
+import { writeResults } from '../results.ts';
+import { DockerApiError, ORIGINAL_IMAGE_LABEL } from './client.ts';
+import type { AttemptContext } from './context.ts';
+import { buildCreateRequest } from './create-request.ts';
+import { NETWORK_NOT_FOUND } from './exits/error-outcome.ts';
+import { pullImage } from './images/pull.ts';
+import { refuseUncoveredVolumes } from './images/uncovered-volumes.ts';
+import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './logs/output.ts';
+import { type Detour, findEnclosedFiles, prepareDetour, whileCopying } from './mounts/detour.ts';
+import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.ts';
+import { prepareMounts } from './mounts/image-mounts.ts';
+import type { LateMounts } from './mounts/late-mounts.ts';
+import { createMountPoints } from './mounts/mount-points.ts';
 import {
   type CreateRequest,
   checkCopying,
   createWithRelativeLinks,
   isRefusedLink,
-} from './mounts/relative-links.js';
+} from './mounts/relative-links.ts';
 import {
   createParents,
   findMissingParents,
@@ -46,12 +46,12 @@ import {
   type MissingParents,
   type VolumeFile,
   writeVolumeFiles,
-} from './mounts/volume-files.js';
-import { describeWriteConflict, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
-import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
-import { ADDRESS_LABEL } from './networks/service-addresses.js';
-import { applyPolicy } from './policy.js';
-import { putFiles, putJobFiles } from './results-archive.js';
+} from './mounts/volume-files.ts';
+import { describeWriteConflict, identifyMounts, WRITES_LABEL } from './mounts/writers.ts';
+import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.ts';
+import { ADDRESS_LABEL } from './networks/service-addresses.ts';
+import { applyPolicy } from './policy.ts';
+import { putFiles, putJobFiles } from './results-archive.ts';
 
 /** How often a waiting attempt checks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;

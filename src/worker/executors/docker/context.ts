@@ -1,20 +1,20 @@
-import type { Mount } from '../../../model/task.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
+import type { Mount } from '../../../model/task.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
 import type {
   PortBinding,
   ResolvedFile,
   RestoredFile,
   UserIds,
-} from '../../resources/attempt-resources.js';
-import type { Watchdog } from '../watchdog.js';
-import type { DockerClient } from './client.js';
-import type { ExitWatch } from './exits/process-exit.js';
-import type { StopMark } from './exits/stop-marks.js';
-import type { PulledImages } from './images/cleanup.js';
-import type { DetourFolders } from './mounts/detour-folders.js';
-import type { NetworkMembership } from './networks/networks.js';
-import type { ContainerPolicy } from './policy.js';
+} from '../../resources/attempt-resources.ts';
+import type { Watchdog } from '../watchdog.ts';
+import type { DockerClient } from './client.ts';
+import type { ExitWatch } from './exits/process-exit.ts';
+import type { StopMark } from './exits/stop-marks.ts';
+import type { PulledImages } from './images/cleanup.ts';
+import type { DetourFolders } from './mounts/detour-folders.ts';
+import type { NetworkMembership } from './networks/networks.ts';
+import type { ContainerPolicy } from './policy.ts';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {

@@ -1,24 +1,24 @@
 /** Translates an attempt into the request with which Docker or Podman creates its container. */
 import { cpus } from 'node:os';
-import { toLocalName } from '../../../model/application.js';
-import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { oomScoreAdjFor } from '../../resources/cgroups.js';
-import type { WriteAccess } from '../../resources/directories.js';
-import { TEMPORARY_VARIABLE } from '../executor.js';
-import { toWorkflowVariables } from '../results.js';
-import { toTraceVariables } from '../trace-variables.js';
-import { LEASE_VARIABLE } from '../watchdog.js';
-import { ORIGINAL_IMAGE_LABEL } from './client.js';
-import type { AttemptContext } from './context.js';
-import { toHostConfig } from './engine-options.js';
-import { type Detour, withDetour } from './mounts/detour.js';
-import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
-import type { CreateRequest } from './mounts/relative-links.js';
-import type { VolumeFile } from './mounts/volume-files.js';
-import { WRITES_LABEL } from './mounts/writers.js';
-import { NETWORK_LABEL, type NetworkMembership } from './networks/networks.js';
-import { ADDRESS_LABEL } from './networks/service-addresses.js';
+import { toLocalName } from '../../../model/application.ts';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { oomScoreAdjFor } from '../../resources/cgroups.ts';
+import type { WriteAccess } from '../../resources/directories.ts';
+import { TEMPORARY_VARIABLE } from '../executor.ts';
+import { toWorkflowVariables } from '../results.ts';
+import { toTraceVariables } from '../trace-variables.ts';
+import { LEASE_VARIABLE } from '../watchdog.ts';
+import { ORIGINAL_IMAGE_LABEL } from './client.ts';
+import type { AttemptContext } from './context.ts';
+import { toHostConfig } from './engine-options.ts';
+import { type Detour, withDetour } from './mounts/detour.ts';
+import { type LateMounts, withLateMounts } from './mounts/late-mounts.ts';
+import type { CreateRequest } from './mounts/relative-links.ts';
+import type { VolumeFile } from './mounts/volume-files.ts';
+import { WRITES_LABEL } from './mounts/writers.ts';
+import { NETWORK_LABEL, type NetworkMembership } from './networks/networks.ts';
+import { ADDRESS_LABEL } from './networks/service-addresses.ts';
 
 /** The smallest limits that Docker accepts. */
 const MIN_MEMORY_MIB = 6;

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { NotTextError, readTextFile } from '../../../shared/text-file.js';
-import { findHome } from '../../../shared/user-directories.js';
+import { NotTextError, readTextFile } from '../../../shared/text-file.ts';
+import { findHome } from '../../../shared/user-directories.ts';
 
 /** The fields of the engine's X-Registry-Auth header. */
 export interface RegistryLogin {

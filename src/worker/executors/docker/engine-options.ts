@@ -2,9 +2,9 @@
  * Translates model/options/engine.ts into the `HostConfig` of Docker's API, which Podman has too.
  */
 
-import { splitEntry } from '../../../model/options/engine.js';
-import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/task.js';
-import { type LateMounts, toLateTarget } from './mounts/late-mounts.js';
+import { splitEntry } from '../../../model/options/engine.ts';
+import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/task.ts';
+import { type LateMounts, toLateTarget } from './mounts/late-mounts.ts';
 
 /**
  * `late` has the volumes that are mounted through a longer path, so that they come after the

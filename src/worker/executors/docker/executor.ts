@@ -12,24 +12,24 @@
  * containers (reaper.ts). Only adoptable instances of services are left running.
  */
 
-import { toLocalName } from '../../../model/application.js';
-import { MEMORY_LIMIT_ADVICE } from '../../../model/nodes/usage.js';
-import { isAdoptable } from '../../../model/service.js';
-import { joinsNetwork } from '../../../model/services/addresses.js';
-import type { ContainerRun } from '../../../model/task.js';
-import type { MonotonicTime } from '../../../model/time.js';
-import type { ClusterRef } from '../../../protocol/cluster-timeline.js';
-import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.js';
-import { type Clock, sleep, type Timer, waitAtMost } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
+import { toLocalName } from '../../../model/application.ts';
+import { MEMORY_LIMIT_ADVICE } from '../../../model/nodes/usage.ts';
+import { isAdoptable } from '../../../model/service.ts';
+import { joinsNetwork } from '../../../model/services/addresses.ts';
+import type { ContainerRun } from '../../../model/task.ts';
+import type { MonotonicTime } from '../../../model/time.ts';
+import type { ClusterRef } from '../../../protocol/cluster-timeline.ts';
+import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.ts';
+import { type Clock, sleep, type Timer, waitAtMost } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
 import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
   toEnvironment,
-} from '../../resources/attempt-resources.js';
-import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import { POSITIONS_VARIABLE, resolveRun } from '../../resources/resolve-run.js';
+} from '../../resources/attempt-resources.ts';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.ts';
+import { POSITIONS_VARIABLE, resolveRun } from '../../resources/resolve-run.ts';
 import {
   type AdoptedAttempt,
   type Executor,
@@ -37,8 +37,8 @@ import {
   failure,
   finishedAttempt,
   type RunningAttempt,
-} from '../executor.js';
-import { Watchdog } from '../watchdog.js';
+} from '../executor.ts';
+import { Watchdog } from '../watchdog.ts';
 import {
   CLUSTER_LABEL,
   createLabels,
@@ -46,23 +46,23 @@ import {
   parseLabels,
   recoverAttempt,
   WORKER_LABEL,
-} from './adoption.js';
-import { InstanceHint } from './adoption-marker.js';
-import type { ContainerSummary } from './api-types.js';
-import { ContainerAttempt } from './attempt.js';
-import { DockerClient, DockerUnavailableError, limitsMemory } from './client.js';
-import type { AttemptContext } from './context.js';
-import { DEFAULT_STOP_SECONDS } from './create-request.js';
-import { ExitWatch } from './exits/process-exit.js';
-import { renameKeepingMark, type StopMark } from './exits/stop-marks.js';
-import { PulledImages } from './images/cleanup.js';
-import { findImageDirectory } from './images/directory.js';
-import { DetourFolders } from './mounts/detour-folders.js';
-import { removeData } from './mounts/remove-data.js';
-import { pruneVolumeFiles } from './mounts/volume-files.js';
-import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
-import { type ContainerPolicy, PolicyError } from './policy.js';
-import { ContainerReaper } from './reaper.js';
+} from './adoption.ts';
+import { InstanceHint } from './adoption-marker.ts';
+import type { ContainerSummary } from './api-types.ts';
+import { ContainerAttempt } from './attempt.ts';
+import { DockerClient, DockerUnavailableError, limitsMemory } from './client.ts';
+import type { AttemptContext } from './context.ts';
+import { DEFAULT_STOP_SECONDS } from './create-request.ts';
+import { ExitWatch } from './exits/process-exit.ts';
+import { renameKeepingMark, type StopMark } from './exits/stop-marks.ts';
+import { PulledImages } from './images/cleanup.ts';
+import { findImageDirectory } from './images/directory.ts';
+import { DetourFolders } from './mounts/detour-folders.ts';
+import { removeData } from './mounts/remove-data.ts';
+import { pruneVolumeFiles } from './mounts/volume-files.ts';
+import { ApplicationNetworks, type NetworkMembership } from './networks/networks.ts';
+import { type ContainerPolicy, PolicyError } from './policy.ts';
+import { ContainerReaper } from './reaper.ts';
 
 export interface ContainerExecutorOptions {
   /** The engine's unix socket. */

@@ -9,10 +9,10 @@ import {
   findMissingGrantFlags,
   listDeviceSources,
   listGrants,
-} from '../../../model/options/engine.js';
-import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
-import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
-import type { ContainerRun } from '../../../model/task.js';
+} from '../../../model/options/engine.ts';
+import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.ts';
+import { findMissingUlimitFlag } from '../../../model/options/ulimits.ts';
+import type { ContainerRun } from '../../../model/task.ts';
 
 /**
  * What the containers of tasks may use on this machine.

@@ -3,13 +3,13 @@
  * container, it creates the container without starting it, and looks inside.
  */
 import { posix } from 'node:path';
-import type { PreflightOptions } from '../../../model/service.js';
-import { isInVolume } from '../../../model/workflow-parameters.js';
-import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
-import type { AttemptContext } from './context.js';
-import { findStartProblem, readEntry } from './images/executables.js';
-import type { ImageRequest } from './images/origin.js';
-import { findUser } from './results-archive.js';
+import type { PreflightOptions } from '../../../model/service.ts';
+import { isInVolume } from '../../../model/workflow-parameters.ts';
+import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.ts';
+import type { AttemptContext } from './context.ts';
+import { findStartProblem, readEntry } from './images/executables.ts';
+import type { ImageRequest } from './images/origin.ts';
+import { findUser } from './results-archive.ts';
 
 /** Modes such as `host` and `container:NAME` do not name a network that could be missing. */
 const NETWORK_MODE = /^(host|none|bridge|default|private|pasta|slirp4netns)$|:/;

@@ -1,7 +1,7 @@
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import type { Logger } from '../../../shared/logger.js';
+import type { Logger } from '../../../shared/logger.ts';
 
 /** How long containers wait for their worker to restart. By then their tasks run elsewhere. */
 const RESTART_S = 10;

@@ -1,5 +1,5 @@
-import { sleep, systemClock } from '../../../shared/clock.js';
-import { type DockerClient, DockerUnavailableError } from './client.js';
+import { sleep, systemClock } from '../../../shared/clock.ts';
+import { type DockerClient, DockerUnavailableError } from './client.ts';
 
 /**
  * Notices a restart of Docker even if no call has failed. Under systemd, Docker's socket stays open

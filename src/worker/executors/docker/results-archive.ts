@@ -10,17 +10,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
-import { type NewEntry, packArchive, readEntries } from '../../../shared/tar.js';
-import type { ResolvedFile } from '../../resources/attempt-resources.js';
-import { RESULTS_FILE } from '../results.js';
+import { type NewEntry, packArchive, readEntries } from '../../../shared/tar.ts';
+import type { ResolvedFile } from '../../resources/attempt-resources.ts';
+import { RESULTS_FILE } from '../results.ts';
 import {
   checkValueSize,
   NO_VALUE,
   NOT_REGULAR,
   VALUE_FILE,
   type ValueFile,
-} from '../value-file.js';
-import type { DockerClient } from './client.js';
+} from '../value-file.ts';
+import type { DockerClient } from './client.ts';
 
 /**
  * Opens a temporary file that is already unlinked. The results are written to this file first,

@@ -10,15 +10,15 @@
  * A stop sends the stop signal, and SIGKILL after the grace period. If a process survives even
  * that, the attempt finishes anyway, and `leftover` says when the process is gone.
  */
-import type { ProgramOptions } from '../../../model/task.js';
-import type { ExecSpec } from '../../../protocol/schemas/exec.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { Logger, LogLevel } from '../../../shared/logger.js';
-import type { ResourceSample } from '../../resources/cgroups.js';
-import { readProcessKey } from '../../resources/processes.js';
-import type { CommandOutput, RunningCommand } from '../command.js';
-import { errorToOutcome } from '../errors.js';
+import type { ProgramOptions } from '../../../model/task.ts';
+import type { ExecSpec } from '../../../protocol/schemas/exec.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../../shared/clock.ts';
+import type { Logger, LogLevel } from '../../../shared/logger.ts';
+import type { ResourceSample } from '../../resources/cgroups.ts';
+import { readProcessKey } from '../../resources/processes.ts';
+import type { CommandOutput, RunningCommand } from '../command.ts';
+import { errorToOutcome } from '../errors.ts';
 import {
   asUnstarted,
   codedFailure,
@@ -30,23 +30,23 @@ import {
   type RunningAttempt,
   type StopReason,
   stoppedOutcome,
-} from '../executor.js';
-import type { AttemptOutput } from '../output.js';
-import { isResultPurged } from '../results.js';
-import { signalNumber } from '../signals.js';
-import { exclusiveUnsupported, type Watchdog } from '../watchdog.js';
-import { runBeside } from './command.js';
-import { describeExit, SIGKILL, toExitOutcome } from './exit-outcome.js';
+} from '../executor.ts';
+import type { AttemptOutput } from '../output.ts';
+import { isResultPurged } from '../results.ts';
+import { signalNumber } from '../signals.ts';
+import { exclusiveUnsupported, type Watchdog } from '../watchdog.ts';
+import { runBeside } from './command.ts';
+import { describeExit, SIGKILL, toExitOutcome } from './exit-outcome.ts';
 import type {
   ProcessLauncher,
   Program,
   ProgramEvents,
   ProgramExit,
   StartFailure,
-} from './launcher.js';
-import type { Launchers } from './launchers.js';
-import type { AttemptCgroup } from './limits.js';
-import { explainStartError, type StartError } from './start-error.js';
+} from './launcher.ts';
+import type { Launchers } from './launchers.ts';
+import type { AttemptCgroup } from './limits.ts';
+import { explainStartError, type StartError } from './start-error.ts';
 
 const SIGTERM = 15;
 /** How long to wait for a process to exit after SIGKILL. A process can be stuck in the kernel. */

@@ -1,8 +1,8 @@
-import type { CommandOutput, RunningCommand } from '../command.js';
-import { SIGNAL_EXIT_BASE } from './exit-outcome.js';
-import type { Program } from './launcher.js';
-import { explainStartError, NOT_RUNNABLE } from './start-error.js';
-import type { Supervisor } from './supervisor.js';
+import type { CommandOutput, RunningCommand } from '../command.ts';
+import { SIGNAL_EXIT_BASE } from './exit-outcome.ts';
+import type { Program } from './launcher.ts';
+import { explainStartError, NOT_RUNNABLE } from './start-error.ts';
+import type { Supervisor } from './supervisor.ts';
 
 /**
  * Runs a command for `quorate services exec`. The command has a supervisor of its own, but shares

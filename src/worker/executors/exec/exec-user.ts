@@ -4,9 +4,9 @@
  */
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { shell } from '../../../model/text/shell.js';
-import type { Logger } from '../../../shared/logger.js';
-import { tryReadOwner } from '../../../shared/try-read.js';
+import { shell } from '../../../model/text/shell.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import { tryReadOwner } from '../../../shared/try-read.ts';
 
 /** The user that programs run as, if that is not the worker's own. */
 export interface ExecUser {

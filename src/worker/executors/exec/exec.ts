@@ -10,18 +10,18 @@
  */
 import { closeSync, fchmodSync, openSync } from 'node:fs';
 import { join } from 'node:path';
-import type { ExecRun } from '../../../model/task.js';
-import { PROGRAM_OPTIONS } from '../../../model/task.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
+import type { ExecRun } from '../../../model/task.ts';
+import { PROGRAM_OPTIONS } from '../../../model/task.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
 import {
   type AttemptResources,
   NO_ATTEMPT_RESOURCES,
   type Sandbox,
-} from '../../resources/attempt-resources.js';
-import { getInitialFileLimit } from '../../resources/processes.js';
-import { POSITIONS_VARIABLE, resolveRun } from '../../resources/resolve-run.js';
+} from '../../resources/attempt-resources.ts';
+import { getInitialFileLimit } from '../../resources/processes.ts';
+import { POSITIONS_VARIABLE, resolveRun } from '../../resources/resolve-run.ts';
 import {
   type Executor,
   type ExecutorHooks,
@@ -29,15 +29,15 @@ import {
   finishedAttempt,
   type RunningAttempt,
   safeString,
-} from '../executor.js';
-import { isResultPurged, RESULTS_FILE, writeResults } from '../results.js';
-import { Watchdog } from '../watchdog.js';
-import { type AttemptPlan, ExecAttempt } from './attempt.js';
-import type { ExecUser } from './exec-user.js';
-import type { Isolation, Program } from './launcher.js';
-import { LauncherPool } from './launchers.js';
-import type { AttemptCgroup, CgroupLimits } from './limits.js';
-import { findPrograms } from './preflight.js';
+} from '../executor.ts';
+import { isResultPurged, RESULTS_FILE, writeResults } from '../results.ts';
+import { Watchdog } from '../watchdog.ts';
+import { type AttemptPlan, ExecAttempt } from './attempt.ts';
+import type { ExecUser } from './exec-user.ts';
+import type { Isolation, Program } from './launcher.ts';
+import { LauncherPool } from './launchers.ts';
+import type { AttemptCgroup, CgroupLimits } from './limits.ts';
+import { findPrograms } from './preflight.ts';
 import {
   buildAttemptVariables,
   buildProgram,
@@ -46,9 +46,9 @@ import {
   readInheritedVariables,
   type Variables,
   type Workspace,
-} from './program.js';
-import { ScratchDirectories } from './scratch.js';
-import { ScratchWatch } from './scratch-watch.js';
+} from './program.ts';
+import { ScratchDirectories } from './scratch.ts';
+import { ScratchWatch } from './scratch-watch.ts';
 
 export interface ExecOptions {
   readonly nodeId: string;

@@ -1,15 +1,15 @@
 /** Turns the exit of a program into the outcome of its attempt. */
-import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import {
   type AttemptResult,
   codedFailure,
   createOutcome,
   type ExecutionOutcome,
-} from '../executor.js';
-import { signalName } from '../signals.js';
-import { readValueFile, succeedWith } from '../value-file.js';
-import type { Program, ProgramExit } from './launcher.js';
-import type { AttemptCgroup } from './limits.js';
+} from '../executor.ts';
+import { signalName } from '../signals.ts';
+import { readValueFile, succeedWith } from '../value-file.ts';
+import type { Program, ProgramExit } from './launcher.ts';
+import type { AttemptCgroup } from './limits.ts';
 
 export const SIGKILL = 9;
 /** A shell reports a command that a signal has killed with this code, plus the signal's number. */

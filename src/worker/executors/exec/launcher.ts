@@ -2,8 +2,8 @@
  * The contract of a *launcher*, which starts a task's program and keeps track of all processes that
  * the program starts. supervisor.ts and process-group.ts implement it.
  */
-import type { ProgramOptions } from '../../../model/task.js';
-import type { ExecUser } from './exec-user.js';
+import type { ProgramOptions } from '../../../model/task.ts';
+import type { ExecUser } from './exec-user.ts';
 
 /** How to start the program of an attempt. */
 export interface Program {

@@ -1,11 +1,11 @@
-import { isLinux } from '../../../../system/platform.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { Sandbox } from '../../resources/attempt-resources.js';
-import type { Isolation, ProcessLauncher } from './launcher.js';
-import { ProcessGroup } from './process-group.js';
-import { ProcessReaper } from './reaper.js';
-import { Supervisor } from './supervisor.js';
+import { isLinux } from '../../../../system/platform.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import type { Sandbox } from '../../resources/attempt-resources.ts';
+import type { Isolation, ProcessLauncher } from './launcher.ts';
+import { ProcessGroup } from './process-group.ts';
+import { ProcessReaper } from './reaper.ts';
+import { Supervisor } from './supervisor.ts';
 
 /** How many idle supervisors are kept for the next programs. Each is a small process. */
 const MAX_IDLE = 16;

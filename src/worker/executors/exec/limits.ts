@@ -21,9 +21,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import { tryReadFile } from '../../../shared/try-read.js';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import { tryReadFile } from '../../../shared/try-read.ts';
 import {
   type CgroupController,
   type CgroupPath,
@@ -34,8 +34,8 @@ import {
   measureGroup,
   type ResourceSample,
   readEffectiveLimit,
-} from '../../resources/cgroups.js';
-import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
+} from '../../resources/cgroups.ts';
+import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.ts';
 
 /** What a task asked for. 0 means no limit. */
 export interface ResourceRequest {

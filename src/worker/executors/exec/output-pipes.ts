@@ -4,7 +4,7 @@ import { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { OutputStream } from './launcher.js';
+import type { OutputStream } from './launcher.ts';
 
 const run = promisify(execFile);
 /** The buffer of drain(). A listener must copy the chunk at once. */

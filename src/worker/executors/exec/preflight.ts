@@ -1,7 +1,7 @@
-import type { ExecRun } from '../../../model/task.js';
-import { isInVolume } from '../../../model/workflow-parameters.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { createOutcome, failure, type RunningAttempt } from '../executor.js';
+import type { ExecRun } from '../../../model/task.ts';
+import { isInVolume } from '../../../model/workflow-parameters.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { createOutcome, failure, type RunningAttempt } from '../executor.ts';
 
 /**
  * Looks for each argument as execvp(3) does, and for its interpreter. It uses only builtins.

@@ -7,14 +7,14 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import type { Readable, Writable } from 'node:stream';
-import { type CleanerLock, lockAgainstCleaner } from '../../../../system/cleaner-lock.js';
-import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
-import { maskDescriptors } from './descriptors.js';
-import type { ProcessLauncher, Program, ProgramEvents } from './launcher.js';
-import { OutputPipes, type WriteEnds } from './output-pipes.js';
-import type { ProcessReaper } from './reaper.js';
-import { parseStartFailure, toStartCommand, withNoNewPrivileges } from './start-script.js';
-import { hasClaimedDescendants, listGroupRoots } from './stop-scope.js';
+import { type CleanerLock, lockAgainstCleaner } from '../../../../system/cleaner-lock.ts';
+import { type Clock, sleep, type Timer } from '../../../shared/clock.ts';
+import { maskDescriptors } from './descriptors.ts';
+import type { ProcessLauncher, Program, ProgramEvents } from './launcher.ts';
+import { OutputPipes, type WriteEnds } from './output-pipes.ts';
+import type { ProcessReaper } from './reaper.ts';
+import { parseStartFailure, toStartCommand, withNoNewPrivileges } from './start-script.ts';
+import { hasClaimedDescendants, listGroupRoots } from './stop-scope.ts';
 
 /** How often to check whether the group has processes left after its program has ended. */
 const CHECK_MS = 20;

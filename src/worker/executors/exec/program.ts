@@ -1,25 +1,25 @@
 /** Works out the arguments, environment and directory with which a task's program is started. */
 import { userInfo } from 'node:os';
 import { isAbsolute } from 'node:path';
-import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
-import type { ExecRun, ProgramOptions } from '../../../model/task.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.ts';
+import type { ExecRun, ProgramOptions } from '../../../model/task.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
   type Sandbox,
   toEnvironment,
-} from '../../resources/attempt-resources.js';
-import { oomScoreAdjFor } from '../../resources/cgroups.js';
-import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import { TEMPORARY_VARIABLE } from '../executor.js';
-import { toWorkflowVariables } from '../results.js';
-import { toTraceVariables } from '../trace-variables.js';
-import { LEASE_VARIABLE, type Watchdog } from '../watchdog.js';
-import type { ExecUser } from './exec-user.js';
-import type { Program } from './launcher.js';
-import type { AttemptCgroup } from './limits.js';
+} from '../../resources/attempt-resources.ts';
+import { oomScoreAdjFor } from '../../resources/cgroups.ts';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.ts';
+import { TEMPORARY_VARIABLE } from '../executor.ts';
+import { toWorkflowVariables } from '../results.ts';
+import { toTraceVariables } from '../trace-variables.ts';
+import { LEASE_VARIABLE, type Watchdog } from '../watchdog.ts';
+import type { ExecUser } from './exec-user.ts';
+import type { Program } from './launcher.ts';
+import type { AttemptCgroup } from './limits.ts';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
 const INHERITED_VARIABLES = [

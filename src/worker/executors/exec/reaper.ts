@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import type { Logger } from '../../../shared/logger.js';
+import type { Logger } from '../../../shared/logger.ts';
 
 /** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */
 const GRACE_S = 5;

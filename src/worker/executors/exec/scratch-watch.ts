@@ -7,7 +7,7 @@
 import { execFile } from 'node:child_process';
 import { statfs } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Clock, Timer } from '../../../shared/clock.ts';
 
 const MEBI = 1 << 20;
 const MIN_CHECK_MS = 50;

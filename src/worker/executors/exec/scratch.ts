@@ -13,11 +13,11 @@ import {
 import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
-import type { Logger } from '../../../shared/logger.js';
-import type { ResolvedFile } from '../../resources/attempt-resources.js';
-import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
-import { maskDescriptors } from './descriptors.js';
-import type { ExecUser } from './exec-user.js';
+import type { Logger } from '../../../shared/logger.ts';
+import type { ResolvedFile } from '../../resources/attempt-resources.ts';
+import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.ts';
+import { maskDescriptors } from './descriptors.ts';
+import type { ExecUser } from './exec-user.ts';
 
 /**
  * A shell script that removes the directory $0, including read-only subdirectories, unless

@@ -1,5 +1,5 @@
-import { type CgroupPath, countOomKills, findOwnCgroup } from '../../resources/cgroups.js';
-import type { AttemptCgroup } from './limits.js';
+import { type CgroupPath, countOomKills, findOwnCgroup } from '../../resources/cgroups.ts';
+import type { AttemptCgroup } from './limits.ts';
 
 /** Out-of-memory kills from a period in which no attempt started or ended. */
 interface Kills {

@@ -1,7 +1,7 @@
-import type { AttemptResult } from '../../../model/task.js';
-import { shell } from '../../../model/text/shell.js';
-import { MAX_MESSAGE_CHARS } from '../describe-thrown.js';
-import type { Program, StartFailure } from './launcher.js';
+import type { AttemptResult } from '../../../model/task.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { MAX_MESSAGE_CHARS } from '../describe-thrown.ts';
+import type { Program, StartFailure } from './launcher.ts';
 
 /** The exit codes of shells for commands that they cannot start. */
 const NOT_FOUND = 127;

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import type { Program, StartFailure, StartPhase } from './launcher.js';
+import type { Program, StartFailure, StartPhase } from './launcher.ts';
 
 /**
  * Starts a program without a supervisor. Node.js cannot do that alone: it would enter the working

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { promisify } from 'node:util';
-import { tryReadFile } from '../../../shared/try-read.js';
+import { tryReadFile } from '../../../shared/try-read.ts';
 
 /**
  * A process with this name (proc_pid_comm(5)) stops its own children. supervisor.pl checks for the

@@ -10,9 +10,9 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
-import type { Clock } from '../../../shared/clock.js';
-import { OWN_PROCESS_KEY, SUPERVISOR } from '../../resources/processes.js';
-import { readScript } from '../../shared/assets.js';
+import type { Clock } from '../../../shared/clock.ts';
+import { OWN_PROCESS_KEY, SUPERVISOR } from '../../resources/processes.ts';
+import { readScript } from '../../shared/assets.ts';
 import type {
   OutputStream,
   ProcessLauncher,
@@ -20,8 +20,8 @@ import type {
   ProgramEvents,
   ProgramExit,
   StartPhase,
-} from './launcher.js';
-import { REMOVE_SCRATCH } from './scratch.js';
+} from './launcher.ts';
+import { REMOVE_SCRATCH } from './scratch.ts';
 
 /** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */
 const ORPHANS_GRACE_S = 5;

@@ -20,24 +20,24 @@
  * 4. `#onGraceEnded` ends the attempt. Only a preempted handler that has not noticed the stop may
  *    go on, until it returns or is stopped for another reason.
  */
-import type { HistoryEntry } from '../../../model/steps/history.js';
-import { STOPPED_IN_BATCH } from '../../../model/tasks/attempts.js';
-import { formatErrorChain } from '../../../model/tasks/error-text.js';
+import type { HistoryEntry } from '../../../model/steps/history.ts';
+import { STOPPED_IN_BATCH } from '../../../model/tasks/attempts.ts';
+import { formatErrorChain } from '../../../model/tasks/error-text.ts';
 import {
   type AnySchema,
   type ErrorClass,
   type Handler,
   type HandlerContext,
   withInput,
-} from '../../../protocol/handlers.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { Decoder } from '../../../shared/payload.js';
-import type { AttemptResources } from '../../resources/attempt-resources.js';
-import { countHandler } from '../../shared/native-hang-limit.js';
-import { describeThrown } from '../describe-thrown.js';
-import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.js';
+} from '../../../protocol/handlers.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import type { Decoder } from '../../../shared/payload.ts';
+import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import { countHandler } from '../../shared/native-hang-limit.ts';
+import { describeThrown } from '../describe-thrown.ts';
+import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.ts';
 import {
   asUnstarted,
   createOutcome,
@@ -50,36 +50,36 @@ import {
   type StopReason,
   stoppedOutcome,
   withOutput,
-} from '../executor.js';
-import { SecretMask } from '../secret-mask.js';
-import { getDecoder } from '../value-rule.js';
-import { abortAndWatch, isObserved, peekReason, unwatch, watchUse } from './abort.js';
-import type { BatchSettings } from './batches/batched.js';
-import type { Batcher } from './batches/batcher.js';
-import { mustRunAlone } from './batches/isolation.js';
-import { ItemCall } from './batches/item-call.js';
-import { createContext } from './context.js';
-import { type CodeOwner, runAs } from './current-attempt.js';
-import { GracePeriod } from './grace-period.js';
-import { isThenable } from './json-loss.js';
-import type { KeptRuns } from './kept-runs.js';
-import { reportProgress } from './progress.js';
-import { valueToOutcome } from './returned-value.js';
-import { type AttemptOfRun, type Controllers, HandlerRun } from './run.js';
-import { StepOwner } from './step-owner.js';
-import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.js';
-import { isChild, withDetails } from './steps/failed-children.js';
-import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
-import { followsBackoff } from './steps/limiter-waits.js';
+} from '../executor.ts';
+import { SecretMask } from '../secret-mask.ts';
+import { getDecoder } from '../value-rule.ts';
+import { abortAndWatch, isObserved, peekReason, unwatch, watchUse } from './abort.ts';
+import type { BatchSettings } from './batches/batched.ts';
+import type { Batcher } from './batches/batcher.ts';
+import { mustRunAlone } from './batches/isolation.ts';
+import { ItemCall } from './batches/item-call.ts';
+import { createContext } from './context.ts';
+import { type CodeOwner, runAs } from './current-attempt.ts';
+import { GracePeriod } from './grace-period.ts';
+import { isThenable } from './json-loss.ts';
+import type { KeptRuns } from './kept-runs.ts';
+import { reportProgress } from './progress.ts';
+import { valueToOutcome } from './returned-value.ts';
+import { type AttemptOfRun, type Controllers, HandlerRun } from './run.ts';
+import { StepOwner } from './step-owner.ts';
+import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.ts';
+import { isChild, withDetails } from './steps/failed-children.ts';
+import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.ts';
+import { followsBackoff } from './steps/limiter-waits.ts';
 import {
   captureInput,
   type ParsedInput,
   type ResumedInput,
   resumeInput,
-} from './steps/parsed-input.js';
-import { Pacer } from './steps/replay-pace.js';
-import { Steps } from './steps/steps.js';
-import { isSuspension } from './steps/unsettled-calls.js';
+} from './steps/parsed-input.ts';
+import { Pacer } from './steps/replay-pace.ts';
+import { Steps } from './steps/steps.ts';
+import { isSuspension } from './steps/unsettled-calls.ts';
 
 /** A handler that has been wrapped in its middleware and in the check of its input. */
 interface PreparedHandler {

@@ -1,16 +1,16 @@
 /** Builds the context that a handler gets as its second argument. */
-import { EMPTY_MAP } from '../../../model/options/types.js';
-import { NO_HEADERS } from '../../../model/task.js';
-import { must } from '../../../model/util/invariant.js';
-import type { HandlerContext } from '../../../protocol/handlers.js';
-import { listVolumePaths } from '../../resources/attempt-resources.js';
-import { type ResultReader, safeString } from '../executor.js';
-import { collectResults, requireKept, streamResults } from '../results.js';
-import { hasExactValues } from '../value-rule.js';
-import { ATTEMPT } from './current-attempt.js';
-import { DROPS_RESULT, NEXT_SETTLED, ON_SUSPENDED, type Suspendable } from './middleware.js';
-import type { HandlerRun } from './run.js';
-import type { Steps } from './steps/steps.js';
+import { EMPTY_MAP } from '../../../model/options/types.ts';
+import { NO_HEADERS } from '../../../model/task.ts';
+import { must } from '../../../model/util/invariant.ts';
+import type { HandlerContext } from '../../../protocol/handlers.ts';
+import { listVolumePaths } from '../../resources/attempt-resources.ts';
+import { type ResultReader, safeString } from '../executor.ts';
+import { collectResults, requireKept, streamResults } from '../results.ts';
+import { hasExactValues } from '../value-rule.ts';
+import { ATTEMPT } from './current-attempt.ts';
+import { DROPS_RESULT, NEXT_SETTLED, ON_SUSPENDED, type Suspendable } from './middleware.ts';
+import type { HandlerRun } from './run.ts';
+import type { Steps } from './steps/steps.ts';
 
 export interface OfRun {
   [ATTEMPT]: HandlerRun;

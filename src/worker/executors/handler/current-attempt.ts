@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { getProcessWide } from '../../../shared/process-wide.js';
+import { getProcessWide } from '../../../shared/process-wide.ts';
 
 /** An attempt whose code runs in this process, alongside the code of other attempts. */
 export interface CodeOwner {

@@ -1,8 +1,8 @@
 /** Checks the handlers that a user has passed to a worker, and describes them to the cluster. */
 import { createHash } from 'node:crypto';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { CheckedHandler, Handlers } from '../../../protocol/handlers.js';
-import { getBatchSize } from './batches/batched.js';
+import { QuorateError } from '../../../protocol/errors.ts';
+import type { CheckedHandler, Handlers } from '../../../protocol/handlers.ts';
+import { getBatchSize } from './batches/batched.ts';
 
 /** What the cluster needs to know about a worker's handlers. */
 export interface HandlerInfo {

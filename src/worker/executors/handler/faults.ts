@@ -9,11 +9,11 @@
  */
 import { inspect } from 'node:util';
 import { isMainThread } from 'node:worker_threads';
-import { getProcessWide } from '../../../shared/process-wide.js';
-import { isInspectorOpen, LOOP_BLOCKED } from '../../connection/interrupt-main-thread.js';
-import { getLastTick, getSharedMs } from '../../connection/thread.js';
-import { blockLimit, OWNS_PROCESS } from '../../shared/native-hang-limit.js';
-import { type CodeOwner, getCurrentOwner } from './current-attempt.js';
+import { getProcessWide } from '../../../shared/process-wide.ts';
+import { isInspectorOpen, LOOP_BLOCKED } from '../../connection/interrupt-main-thread.ts';
+import { getLastTick, getSharedMs } from '../../connection/thread.ts';
+import { blockLimit, OWNS_PROCESS } from '../../shared/native-hang-limit.ts';
+import { type CodeOwner, getCurrentOwner } from './current-attempt.ts';
 
 export interface ProcessExit {
   /** The attempt that has caused the exit. */

@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Clock, Timer } from '../../../shared/clock.ts';
 
 /** The time that a stopped handler has left to return. Users know it as the stop timeout. */
 export class GracePeriod {

@@ -1,6 +1,6 @@
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Executor, Reservation } from '../executor.js';
-import type { HandlerInfo } from './describe.js';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { Executor, Reservation } from '../executor.ts';
+import type { HandlerInfo } from './describe.ts';
 
 /** The handlers of one `startAgent`, or of one item in the list `handlers`. */
 export interface HandlerSet {

@@ -1,21 +1,21 @@
 /** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
 import { parentPort, workerData } from 'node:worker_threads';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { sleep, systemClock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import { describeThrown } from '../describe-thrown.js';
-import type { OutputStream } from '../exec/launcher.js';
-import type { Executor, ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
-import { AttemptOutput } from '../output.js';
-import { refuseBatchesInThreads } from './batches/slots.js';
-import { getCurrentOwner } from './current-attempt.js';
-import { describeHandlers } from './describe.js';
-import { createHandlerExecutor } from './handler.js';
-import { KeptRuns } from './kept-runs.js';
-import { loadHandlers } from './load-handlers.js';
-import { listNodeFlags, registerTsxInThread } from './register-tsx.js';
-import { ATTEMPT_TAG, readOwnThreadId } from './thread-programs.js';
-import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { sleep, systemClock } from '../../../shared/clock.ts';
+import type { Logger } from '../../../shared/logger.ts';
+import { describeThrown } from '../describe-thrown.ts';
+import type { OutputStream } from '../exec/launcher.ts';
+import type { Executor, ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.ts';
+import { AttemptOutput } from '../output.ts';
+import { refuseBatchesInThreads } from './batches/slots.ts';
+import { getCurrentOwner } from './current-attempt.ts';
+import { describeHandlers } from './describe.ts';
+import { createHandlerExecutor } from './handler.ts';
+import { KeptRuns } from './kept-runs.ts';
+import { loadHandlers } from './load-handlers.ts';
+import { listNodeFlags, registerTsxInThread } from './register-tsx.ts';
+import { ATTEMPT_TAG, readOwnThreadId } from './thread-programs.ts';
+import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.ts';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this thread. */
 const NO_LIMIT_MS = 2 ** 31 - 1;

@@ -2,7 +2,7 @@
  * The executor for tasks whose work is a JavaScript function, called a handler. It finds the
  * function and decodes the input, and attempt.ts does the rest.
  */
-import { checkOptions } from '../../../client/check-options.js';
+import { checkOptions } from '../../../client/check-options.ts';
 import type {
   AnySchema,
   ErrorClass,
@@ -10,19 +10,19 @@ import type {
   HandlerContext,
   Handlers,
   OutputOf,
-} from '../../../protocol/handlers.js';
-import { NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
-import { codedFailure, type Executor, failure, finishedAttempt } from '../executor.js';
-import { getDecoder } from '../value-rule.js';
-import { type AttemptOptions, HandlerAttempt } from './attempt.js';
-import { getBatchSize } from './batches/batched.js';
-import { Batcher } from './batches/batcher.js';
-import { mustRunAlone } from './batches/isolation.js';
-import { SingleCalls } from './batches/single-calls.js';
-import type { OfRun } from './context.js';
-import { ATTEMPT } from './current-attempt.js';
-import { checkHandlers } from './describe.js';
-import { applyMiddleware, getMiddleware } from './middleware.js';
+} from '../../../protocol/handlers.ts';
+import { NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.ts';
+import { codedFailure, type Executor, failure, finishedAttempt } from '../executor.ts';
+import { getDecoder } from '../value-rule.ts';
+import { type AttemptOptions, HandlerAttempt } from './attempt.ts';
+import { getBatchSize } from './batches/batched.ts';
+import { Batcher } from './batches/batcher.ts';
+import { mustRunAlone } from './batches/isolation.ts';
+import { SingleCalls } from './batches/single-calls.ts';
+import type { OfRun } from './context.ts';
+import { ATTEMPT } from './current-attempt.ts';
+import { checkHandlers } from './describe.ts';
+import { applyMiddleware, getMiddleware } from './middleware.ts';
 
 /**
  * Defines the handlers of a worker, by name. Each handler is a function, or an object

@@ -1,6 +1,6 @@
 /** Finds what `JSON.stringify` would silently lose: a Set becomes `{}`, and NaN becomes null. */
 import { types } from 'node:util';
-import { MAX_JSON_DEPTH } from '../../../model/task.js';
+import { MAX_JSON_DEPTH } from '../../../model/task.ts';
 
 type Filter = (part: unknown) => boolean;
 

@@ -26,10 +26,10 @@
  * it stays for as long as it would have stayed as garbage, and it has no timer.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { type HistoryEntry, isLongHistory } from '../../../model/steps/history.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { AttemptResources } from '../../resources/attempt-resources.js';
-import type { HandlerRun } from './run.js';
+import { type HistoryEntry, isLongHistory } from '../../../model/steps/history.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import type { HandlerRun } from './run.ts';
 
 const MAX_AGE_MS = 60_000;
 

@@ -1,9 +1,9 @@
 // A module of its own, because applications' bundlers warn about an `import` of a computed path.
 import { fileURLToPath } from 'node:url';
-import type { Handlers } from '../../../protocol/handlers.js';
-import { packageName } from '../../../shared/package.js';
-import { safeString } from '../executor.js';
-import { isHandler } from './describe.js';
+import type { Handlers } from '../../../protocol/handlers.ts';
+import { packageName } from '../../../shared/package.ts';
+import { safeString } from '../executor.ts';
+import { isHandler } from './describe.ts';
 
 /** Loads a module's handlers. Callers prefix error messages with the module's name. */
 export async function loadHandlers(module: URL): Promise<Handlers> {

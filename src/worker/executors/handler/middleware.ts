@@ -5,8 +5,8 @@ import type {
   HandlerContext,
   Handlers,
   OutputOf,
-} from '../../../protocol/handlers.js';
-import { checkHandlers } from './describe.js';
+} from '../../../protocol/handlers.ts';
+import { checkHandlers } from './describe.ts';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
 export interface MiddlewareResult<Added> {

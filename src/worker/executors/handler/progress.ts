@@ -1,9 +1,9 @@
-import { explainNonJson } from '../../../client/tasks/check-input.js';
-import { MAX_PROGRESS_BYTES } from '../../../model/task.js';
-import type { AttemptResources } from '../../resources/attempt-resources.js';
-import { codedError } from '../errors.js';
-import type { ExecutorHooks } from '../executor.js';
-import { SecretMask } from '../secret-mask.js';
+import { explainNonJson } from '../../../client/tasks/check-input.ts';
+import { MAX_PROGRESS_BYTES } from '../../../model/task.ts';
+import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import { codedError } from '../errors.ts';
+import type { ExecutorHooks } from '../executor.ts';
+import { SecretMask } from '../secret-mask.ts';
 
 const MAX_MESSAGE_CHARS = 1024;
 

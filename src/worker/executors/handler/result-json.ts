@@ -4,19 +4,19 @@
  * returns. Whatever is left over is refused by the check that inputs have.
  */
 import { types } from 'node:util';
-import { isFields } from '../../../client/short-forms.js';
+import { isFields } from '../../../client/short-forms.ts';
 import {
   explainNonJson,
   findLostGetter,
   findLostPrivateField,
-} from '../../../client/tasks/check-input.js';
-import { MAX_JSON_DEPTH } from '../../../model/task.js';
-import { getTag, hasToJson, isInstance } from '../../../model/util/class-members.js';
-import { isError, readProperty } from '../describe-thrown.js';
-import type { SecretMask } from '../secret-mask.js';
-import { describeLostPart, isCollection, isThenable, toLossError } from './json-loss.js';
-import { instances } from './steps/restored-values.js';
-import { toErrorJson } from './steps/stored-errors.js';
+} from '../../../client/tasks/check-input.ts';
+import { MAX_JSON_DEPTH } from '../../../model/task.ts';
+import { getTag, hasToJson, isInstance } from '../../../model/util/class-members.ts';
+import { isError, readProperty } from '../describe-thrown.ts';
+import type { SecretMask } from '../secret-mask.ts';
+import { describeLostPart, isCollection, isThenable, toLossError } from './json-loss.ts';
+import { instances } from './steps/restored-values.ts';
+import { toErrorJson } from './steps/stored-errors.ts';
 
 type Fields = Record<string, unknown>;
 

@@ -1,22 +1,22 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
 import { types } from 'node:util';
-import { INVALID_RESULT } from '../../../model/steps/undo.js';
-import { MAX_JSON_DEPTH } from '../../../model/task.js';
-import { compressedBytes } from '../../../model/tasks/payload-size.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { encodeValue, isBytes, nestsDeeper } from '../../../shared/payload.js';
-import type { AttemptResources } from '../../resources/attempt-resources.js';
+import { INVALID_RESULT } from '../../../model/steps/undo.ts';
+import { MAX_JSON_DEPTH } from '../../../model/task.ts';
+import { compressedBytes } from '../../../model/tasks/payload-size.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import { encodeValue, isBytes, nestsDeeper } from '../../../shared/payload.ts';
+import type { AttemptResources } from '../../resources/attempt-resources.ts';
 import {
   codedFailure,
   createOutcome,
   type ExecutionOutcome,
   MAX_VALUE_BYTES,
   safeString,
-} from '../executor.js';
-import { SecretMask } from '../secret-mask.js';
-import { hasExactValues } from '../value-rule.js';
-import { checkJsonLoss, isCollection } from './json-loss.js';
-import { toResultJson } from './result-json.js';
+} from '../executor.ts';
+import { SecretMask } from '../secret-mask.ts';
+import { hasExactValues } from '../value-rule.ts';
+import { checkJsonLoss, isCollection } from './json-loss.ts';
+import { toResultJson } from './result-json.ts';
 
 export function valueToOutcome(
   value: unknown,

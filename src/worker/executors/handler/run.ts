@@ -8,17 +8,17 @@
  * continued. A read inside a step ties nothing, because no step is running at a suspension.
  */
 
-import { must } from '../../../model/util/invariant.js';
-import type { AnySchema, HandlerContext } from '../../../protocol/handlers.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Decoder } from '../../../shared/payload.js';
-import type { AttemptResources } from '../../resources/attempt-resources.js';
-import type { ExecutorHooks } from '../executor.js';
-import type { BatchSettings } from './batches/batched.js';
-import type { CodeOwner } from './current-attempt.js';
-import type { RunFollower } from './middleware.js';
-import { forever, type HandlerEnd } from './steps/calls.js';
-import type { Steps } from './steps/steps.js';
+import { must } from '../../../model/util/invariant.ts';
+import type { AnySchema, HandlerContext } from '../../../protocol/handlers.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { Decoder } from '../../../shared/payload.ts';
+import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import type { ExecutorHooks } from '../executor.ts';
+import type { BatchSettings } from './batches/batched.ts';
+import type { CodeOwner } from './current-attempt.ts';
+import type { RunFollower } from './middleware.ts';
+import { forever, type HandlerEnd } from './steps/calls.ts';
+import type { Steps } from './steps/steps.ts';
 
 /** Of the handler's signal, and of the signal inside `nonCancellable`. Null until the first use. */
 export type Controllers = readonly [AbortController | null, AbortController | null];

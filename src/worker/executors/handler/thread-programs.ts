@@ -6,7 +6,7 @@
  * found there.
  */
 import { readlinkSync } from 'node:fs';
-import { tryReadDirectory, tryReadFile } from '../../../shared/try-read.js';
+import { tryReadDirectory, tryReadFile } from '../../../shared/try-read.ts';
 
 /** The environment variable that holds the tag. */
 export const ATTEMPT_TAG = 'QUORATE_ATTEMPT_TAG';

@@ -5,14 +5,14 @@
  */
 
 import type { Worker as Thread } from 'node:worker_threads';
-import type { ErrorReport } from '../../../model/tasks/error-text.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { Logger, LogLevel } from '../../../shared/logger.js';
-import { randomString, systemRandom } from '../../../shared/random.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
-import { startThread } from '../../shared/assets.js';
-import type { OutputStream } from '../exec/launcher.js';
+import type { ErrorReport } from '../../../model/tasks/error-text.ts';
+import type { Assignment } from '../../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../../shared/clock.ts';
+import type { Logger, LogLevel } from '../../../shared/logger.ts';
+import { randomString, systemRandom } from '../../../shared/random.ts';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.ts';
+import { startThread } from '../../shared/assets.ts';
+import type { OutputStream } from '../exec/launcher.ts';
 import {
   asUnstarted,
   createOutcome,
@@ -28,11 +28,11 @@ import {
   safeString,
   stoppedOutcome,
   withOutput,
-} from '../executor.js';
-import type { HandlerInfo } from './describe.js';
-import { GracePeriod } from './grace-period.js';
-import { listNodeFlags } from './register-tsx.js';
-import { killPrograms, listChildren } from './thread-programs.js';
+} from '../executor.ts';
+import type { HandlerInfo } from './describe.ts';
+import { GracePeriod } from './grace-period.ts';
+import { listNodeFlags } from './register-tsx.ts';
+import { killPrograms, listChildren } from './thread-programs.ts';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =

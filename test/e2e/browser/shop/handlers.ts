@@ -1,6 +1,6 @@
 /** The handlers of the shop. They only wait, for as long as their input says, and never fail. */
 import { setTimeout as pause } from 'node:timers/promises';
-import type { HandlerContext } from '../../../../src/protocol/handlers.js';
+import type { HandlerContext } from '../../../../src/protocol/handlers.ts';
 
 export interface Work {
   readonly ms: number;

@@ -5,15 +5,15 @@
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Browser, Page } from 'playwright-core';
-import { service } from '../../../../src/cli/lib/demo/workload.js';
-import type { QuorateClient } from '../../../../src/client/index.js';
-import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import { temporary } from '../../../support/e2e/cluster.js';
-import type { Test } from '../../../support/exact-tap.js';
-import { LocalCluster } from '../../../support/local-cluster.js';
-import { waitFor } from '../../../support/wait.js';
-import { createAlice, openLoggedIn } from '../demo.js';
-import type { Work } from './handlers.js';
+import { service } from '../../../../src/cli/lib/demo/workload.ts';
+import type { QuorateClient } from '../../../../src/client/index.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import { temporary } from '../../../support/e2e/cluster.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import { LocalCluster } from '../../../support/local-cluster.ts';
+import { waitFor } from '../../../support/wait.ts';
+import { createAlice, openLoggedIn } from '../demo.ts';
+import type { Work } from './handlers.ts';
 
 const ROUND_MS = 1000;
 /** The load rises and falls once in this many rounds, so that the charts are not flat. */

@@ -1,5 +1,5 @@
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
 
 /** The page of failures: groups of similar errors, filters, and the retry of a whole group. */
 export default async (t: Test, demo: Demo): Promise<void> => {

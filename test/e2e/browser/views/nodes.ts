@@ -1,8 +1,8 @@
 import type { Page } from 'playwright-core';
-import { BROKEN_NODE, DEMO_WORKERS } from '../../../../src/cli/lib/demo/machines.js';
-import type { Test } from '../../../support/exact-tap.js';
-import { waitFor } from '../../../support/wait.js';
-import type { Demo } from '../demo.js';
+import { BROKEN_NODE, DEMO_WORKERS } from '../../../../src/cli/lib/demo/machines.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import { waitFor } from '../../../support/wait.ts';
+import type { Demo } from '../demo.ts';
 
 const NODES = [...DEMO_WORKERS.keys()].sort();
 const GPU_NODE = NODES.find((id) => id.includes('gpu')) as string;

@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
-import { PAGES } from '../../../../src/protocol/dashboard-pages.js';
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
+import { PAGES } from '../../../../src/protocol/dashboard-pages.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
 
 async function readFigure(page: Page, name: string): Promise<number> {
   const tile = page.locator('.figures > div', { hasText: new RegExp(`^${name}`) });

@@ -1,5 +1,5 @@
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
 
 /** The list of queues and the page of one queue: charts, pausing, limits and permissions. */
 export default async (t: Test, demo: Demo): Promise<void> => {

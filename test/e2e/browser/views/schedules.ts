@@ -1,6 +1,6 @@
 import type { Page } from 'playwright-core';
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
 
 const row = (page: Page, id: string) =>
   page.getByRole('row').filter({ has: page.getByRole('link', { name: id, exact: true }) });

@@ -1,10 +1,10 @@
 import type { Page } from 'playwright-core';
-import { BROKEN_NODE } from '../../../../src/cli/lib/demo/machines.js';
-import { service } from '../../../../src/cli/lib/demo/workload.js';
-import { HANDLER_STATES } from '../../../../src/model/services/probation.js';
-import type { VolumeBackupStatus } from '../../../../src/protocol/backups/volume-schemas.js';
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
+import { BROKEN_NODE } from '../../../../src/cli/lib/demo/machines.ts';
+import { service } from '../../../../src/cli/lib/demo/workload.ts';
+import { HANDLER_STATES } from '../../../../src/model/services/probation.ts';
+import type { VolumeBackupStatus } from '../../../../src/protocol/backups/volume-schemas.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
 const countActions = (page: Page) =>

@@ -1,7 +1,7 @@
 /** The colours of states. */
 import type { Page } from 'playwright-core';
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
 
 const COLOURS = ['succeeded', 'running', 'pending', 'paused', 'failed', 'cancelled'];
 

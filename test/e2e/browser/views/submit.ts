@@ -1,10 +1,10 @@
 /** The form that submits a task, or runs one again. */
 import type { Locator, Page } from 'playwright-core';
-import { REQUEST_ROWS } from '../../../../src/model/options/task.js';
-import type { TaskView } from '../../../../src/protocol/schemas/tasks.js';
-import type { Test } from '../../../support/exact-tap.js';
-import type { Demo } from '../demo.js';
-import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
+import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
+import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import type { Demo } from '../demo.ts';
+import { button, deleteTasks, handler, isAbsent } from '../task-helpers.ts';
 
 /** An integer that a JavaScript number cannot hold exactly. */
 const BIG = '9007199254740993';

@@ -1,10 +1,10 @@
 /** The page of one task: its data, errors, links and actions, for every kind of task. */
 import type { Locator, Page } from 'playwright-core';
-import type { Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { waitFor } from '../../../support/wait.js';
-import type { Demo } from '../demo.js';
-import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
+import type { Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { waitFor } from '../../../support/wait.ts';
+import type { Demo } from '../demo.ts';
+import { button, deleteTasks, handler, isAbsent } from '../task-helpers.ts';
 
 /** An integer that a JavaScript number cannot hold exactly. */
 const BIG = 9_007_199_254_740_993n;

@@ -1,11 +1,11 @@
 /** The list of tasks: filters, rows, paging, selection and bulk actions. */
 import type { Locator, Page } from 'playwright-core';
-import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.js';
-import type { Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { waitFor } from '../../../support/wait.js';
-import type { Demo } from '../demo.js';
-import { button, createGate, deleteTasks, handler, isAbsent } from '../task-helpers.js';
+import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { waitFor } from '../../../support/wait.ts';
+import type { Demo } from '../demo.ts';
+import { button, createGate, deleteTasks, handler, isAbsent } from '../task-helpers.ts';
 
 const QUEUE = 'list-test';
 const MANY = 60;

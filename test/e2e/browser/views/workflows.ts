@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
-import type { Test } from '../../../support/exact-tap.js';
-import { waitFor } from '../../../support/wait.js';
-import type { Demo } from '../demo.js';
+import type { Test } from '../../../support/exact-tap.ts';
+import { waitFor } from '../../../support/wait.ts';
+import type { Demo } from '../demo.ts';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
 const stageOf = (page: Page, name: RegExp) => region(page, 'Graph').getByRole('link', { name });

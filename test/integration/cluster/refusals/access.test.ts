@@ -5,15 +5,15 @@
  * and that nothing has changed.
  */
 
-import { MAX_TOKENS } from '../../../../src/model/access/credentials.js';
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId } from '../../../../src/model/ids.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
-import { register } from '../../../support/cluster/replicas.js';
-import { job, putSchedule, putToken, Story, stale, times } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+import { MAX_TOKENS } from '../../../../src/model/access/credentials.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
+import { register } from '../../../support/cluster/replicas.ts';
+import { job, putSchedule, putToken, Story, stale, times } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const removeToken = (id: string): Command => ({ type: 'removeToken', id });
 /** The worker of node `m` asks for a certificate. In a renewal, `renewsKey` is its current key. */

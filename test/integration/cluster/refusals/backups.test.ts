@@ -5,9 +5,9 @@
  * and that nothing has changed.
  */
 
-import { STORE, toStoredBackup } from '../../../support/backups/examples.js';
-import { Story } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+import { STORE, toStoredBackup } from '../../../support/backups/examples.ts';
+import { Story } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const SET = { type: 'setBackupStore', settings: STORE, publicKey: 'one' } as const;
 

@@ -5,11 +5,11 @@
  * and that nothing has changed.
  */
 
-import { MAX_CHANNELS } from '../../../../src/model/channel.js';
-import type { Command } from '../../../../src/model/command.js';
-import { revision } from '../../../../src/model/ids.js';
-import { Story, times } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+import { MAX_CHANNELS } from '../../../../src/model/channel.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { revision } from '../../../../src/model/ids.ts';
+import { Story, times } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const putChannel = (name: string): Command => ({
   type: 'putChannel',

@@ -1,15 +1,15 @@
 /** Refused commands about deployments. secrets.test.ts explains `Story`. */
 
-import type { Command, ManifestPart } from '../../../../src/model/command.js';
-import { getLatest } from '../../../../src/model/deployment.js';
-import { scheduleId, type TaskId } from '../../../../src/model/ids.js';
-import { type InstanceTemplate, MAX_SERVICES } from '../../../../src/model/service.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import { NO_CHANGE } from '../../../../src/scheduler/services/reconcile.js';
-import { job, program, putService, Story, times } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+import type { Command, ManifestPart } from '../../../../src/model/command.ts';
+import { getLatest } from '../../../../src/model/deployment.ts';
+import { scheduleId, type TaskId } from '../../../../src/model/ids.ts';
+import { type InstanceTemplate, MAX_SERVICES } from '../../../../src/model/service.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import { NO_CHANGE } from '../../../../src/scheduler/services/reconcile.ts';
+import { job, program, putService, Story, times } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const application = 'shop';
 const file = (...parts: Command[]): Command => ({

@@ -10,10 +10,10 @@
  * task `a` the child `w:0`.
  */
 
-import { selectPurge } from '../../../../src/cluster/queries/tasks/retention.js';
-import type { Command } from '../../../../src/model/command.js';
-import { taskId } from '../../../../src/model/ids.js';
-import { submit } from '../../../support/cluster/replicas.js';
+import { selectPurge } from '../../../../src/cluster/queries/tasks/retention.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
 import {
   add,
   array,
@@ -29,8 +29,8 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const GROUPED = { group: 'g' };
 /** Lets the group continue without the failed task `id`. */

@@ -10,8 +10,8 @@
  * is then postponed.
  */
 
-import type { Command, ReportItem, SignalRefusal } from '../../../../src/model/command.js';
-import { epoch, taskId } from '../../../../src/model/ids.js';
+import type { Command, ReportItem, SignalRefusal } from '../../../../src/model/command.ts';
+import { epoch, taskId } from '../../../../src/model/ids.ts';
 import {
   MAX_ENTRIES,
   MAX_EXPANDED_BYTES,
@@ -19,9 +19,9 @@ import {
   MAX_STEPS,
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
-} from '../../../../src/model/steps/history.js';
-import type { SerializedValue } from '../../../../src/model/tasks/payload.js';
-import { item, submit } from '../../../support/cluster/replicas.js';
+} from '../../../../src/model/steps/history.ts';
+import type { SerializedValue } from '../../../../src/model/tasks/payload.ts';
+import { item, submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   array,
@@ -36,8 +36,8 @@ import {
   setQueue,
   times,
   verdict,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const BEGIN: Entry = { kind: 'begin', name: 's' };
 const step = (payload: SerializedValue): Entry => ({ kind: 'step', name: 's', payload });

@@ -7,7 +7,7 @@
  * child `w:0`.
  */
 
-import { bare, submit } from '../../../support/cluster/replicas.js';
+import { bare, submit } from '../../../support/cluster/replicas.ts';
 import {
   add,
   array,
@@ -19,8 +19,8 @@ import {
   Story,
   times,
   trigger,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const QUEUE_TOO_LARGE = { ...STATE_FULL, queue: 'work' };
 const MAIL = { queue: 'mail' };

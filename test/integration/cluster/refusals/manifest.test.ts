@@ -10,9 +10,9 @@
  * the leader's command for the next step of a rollout.
  */
 
-import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/tasks/attempts.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
+import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.ts';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/tasks/attempts.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
 import {
   MOUNTS_V,
   program,
@@ -21,8 +21,8 @@ import {
   S,
   STATE_FULL,
   Story,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** An empty `application` stands for a file that names no application. */
 const applyFile = (

@@ -9,13 +9,13 @@
  * `fill()` lowers the size limit so that the state is full.
  */
 
-import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId, session } from '../../../../src/model/ids.js';
-import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/tasks/attempts.js';
-import { item, register, submit } from '../../../support/cluster/replicas.js';
-import { N, putToken, Story, stale, verdict } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+import { getNodeLimit } from '../../../../src/cluster/state/usage.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId, session } from '../../../../src/model/ids.ts';
+import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/tasks/attempts.ts';
+import { item, register, submit } from '../../../support/cluster/replicas.ts';
+import { N, putToken, Story, stale, verdict } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const SUPERSEDED = { code: 'sessionSuperseded', nodeId: 'n' } as const;
 

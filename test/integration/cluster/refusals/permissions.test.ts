@@ -5,10 +5,10 @@
  * and that nothing has changed.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId } from '../../../../src/model/ids.js';
-import { queueOf } from '../../../../src/model/queue.js';
-import { submit } from '../../../support/cluster/replicas.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { queueOf } from '../../../../src/model/queue.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
 import {
   add,
   cancel,
@@ -23,8 +23,8 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** The command as sent by a caller who is limited to the queue `work`. */
 const limited = (command: Command): Command => ({ ...command, scope: ['work'] });

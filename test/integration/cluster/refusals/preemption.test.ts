@@ -6,10 +6,10 @@
  * task. `run` starts a pending task.
  */
 
-import type { Command, ReportItem } from '../../../../src/model/command.js';
-import { epoch, nodeId, taskId } from '../../../../src/model/ids.js';
-import { MAX_HISTORY_BYTES } from '../../../../src/model/steps/history.js';
-import { item, submit } from '../../../support/cluster/replicas.js';
+import type { Command, ReportItem } from '../../../../src/model/command.ts';
+import { epoch, nodeId, taskId } from '../../../../src/model/ids.ts';
+import { MAX_HISTORY_BYTES } from '../../../../src/model/steps/history.ts';
+import { item, submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   cancel,
@@ -18,8 +18,8 @@ import {
   Story,
   stale,
   verdict,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const STALE = stale(/would not let task/);
 /** The note with which a handler begins `pay`, a step that must run at most once. */

@@ -7,11 +7,11 @@
  * describes a task.
  */
 
-import { MAX_PAUSES } from '../../../../src/cluster/commands/queues/pause.js';
-import type { Command } from '../../../../src/model/command.js';
-import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.js';
-import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../../src/model/queue.js';
-import { submit } from '../../../support/cluster/replicas.js';
+import { MAX_PAUSES } from '../../../../src/cluster/commands/queues/pause.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.ts';
+import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../../src/model/queue.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   add,
@@ -22,9 +22,9 @@ import {
   times,
   withLinks,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 t.test('the number of pauses is limited', async () => {
   const cluster = new Story();

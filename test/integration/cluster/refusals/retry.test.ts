@@ -12,12 +12,12 @@
  * rollout.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { taskId } from '../../../../src/model/ids.js';
-import { RECORD_LOST } from '../../../../src/model/task.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
-import { RETRY_GRACE_MS } from '../../../../src/model/workflow.js';
-import { submit } from '../../../support/cluster/replicas.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import { RECORD_LOST } from '../../../../src/model/task.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
+import { RETRY_GRACE_MS } from '../../../../src/model/workflow.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   add,
@@ -40,9 +40,9 @@ import {
   trigger,
   withLinks,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const rejected = (reason: RegExp) => ({ code: 'retryRejected', reason }) as const;
 const retryFresh = (id: string): Command => ({ ...retry(id), fresh: true });

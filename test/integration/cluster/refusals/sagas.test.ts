@@ -3,10 +3,10 @@
  * history.test.ts explains `Story`, and sdk/steps/sagas.test.ts has real handlers.
  */
 
-import { taskId } from '../../../../src/model/ids.js';
-import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
-import { item, NEWEST_VERSION, submit } from '../../../support/cluster/replicas.js';
-import { after } from '../../../support/cluster/retry-story.js';
+import { taskId } from '../../../../src/model/ids.ts';
+import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
+import { item, NEWEST_VERSION, submit } from '../../../support/cluster/replicas.ts';
+import { after } from '../../../support/cluster/retry-story.ts';
 import {
   A,
   add,
@@ -25,8 +25,8 @@ import {
   verdict,
   withLinks,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const RETRY = { type: 'retry', taskId: A } as const;
 const LATE = { code: 'deadlineExceeded', deadline: 'deadline' } as const;

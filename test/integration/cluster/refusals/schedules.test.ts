@@ -9,10 +9,10 @@
  * state to that multiple of its present size. `job(id, options, ...dependencies)` describes a task.
  */
 
-import type { Command, CommandOf } from '../../../../src/model/command.js';
-import { taskId } from '../../../../src/model/ids.js';
-import type { Schedule } from '../../../../src/model/schedule.js';
-import { submit } from '../../../support/cluster/replicas.js';
+import type { Command, CommandOf } from '../../../../src/model/command.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import type { Schedule } from '../../../../src/model/schedule.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   add,
@@ -28,9 +28,9 @@ import {
   stale,
   times,
   trigger,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const CHANGED = stale(/has changed meanwhile/);
 const runOf = (index: number) => ({ dueAt: 1_000_000 + index, taskId: taskId(`s:${index}`) });

@@ -6,8 +6,8 @@
  * `fill()` lowers the size limit so that the state is full.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
 import {
   add,
   cancel,
@@ -16,9 +16,9 @@ import {
   putService,
   Story,
   times,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const id = 'shop:A';
 const setSecrets = (application: string, ...values: [string, string][]): Command => ({

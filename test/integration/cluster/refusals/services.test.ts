@@ -9,8 +9,8 @@
  * the state is full. `reconcileOf` builds the leader's command for the next step of a rollout.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { MAX_SERVICES } from '../../../../src/model/service.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { MAX_SERVICES } from '../../../../src/model/service.ts';
 import {
   MOUNTS_V,
   program,
@@ -19,9 +19,9 @@ import {
   Story,
   stale,
   times,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const conflict = (reason: RegExp) => ({ code: 'serviceConflict', reason }) as const;
 const scale = (id: string, replicas: number): Command => ({ type: 'scaleService', id, replicas });

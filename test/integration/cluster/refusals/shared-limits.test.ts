@@ -1,9 +1,9 @@
 /** Refused values of `limitedBy`. queues.test.ts explains the `Story`. */
 
-import type { Command, CommandOf } from '../../../../src/model/command.js';
-import { Story, setQueue } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import type { Command, CommandOf } from '../../../../src/model/command.ts';
+import { Story, setQueue } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const invalid = (problem: string) => ({ code: 'invalidLimiter', problem }) as never;
 const OUT_OF_SCOPE = { code: 'outOfScope' } as const;

@@ -8,9 +8,9 @@
  * task `a` the child `w:0`.
  */
 
-import type { Payload } from '../../../../src/model/tasks/payload.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
-import { handler, submit } from '../../../support/cluster/replicas.js';
+import type { Payload } from '../../../../src/model/tasks/payload.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
+import { handler, submit } from '../../../support/cluster/replicas.ts';
 import {
   add,
   array,
@@ -24,8 +24,8 @@ import {
   setQueue,
   withLinks,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const conflict = (id: string) => ({ code: 'taskConflict', taskId: id }) as const;
 

@@ -9,9 +9,9 @@
  * state to that multiple of its present size.
  */
 
-import type { AssignedPair, Command, ReportItem } from '../../../../src/model/command.js';
-import { epoch, taskId } from '../../../../src/model/ids.js';
-import { item, submit } from '../../../support/cluster/replicas.js';
+import type { AssignedPair, Command, ReportItem } from '../../../../src/model/command.ts';
+import { epoch, taskId } from '../../../../src/model/ids.ts';
+import { item, submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   assign,
@@ -22,9 +22,9 @@ import {
   Story,
   stale,
   times,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const UNASSIGNED = { code: 'assigned', epochs: [0] } as const;
 const update = { type: 'updateTask', taskId: A, priority: 5 } as const;

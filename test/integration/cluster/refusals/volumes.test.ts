@@ -7,11 +7,11 @@
  * `job(id, options, ...dependencies)` describes a task.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { epoch, nodeId } from '../../../../src/model/ids.js';
-import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
-import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
-import { register, submit } from '../../../support/cluster/replicas.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { epoch, nodeId } from '../../../../src/model/ids.ts';
+import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.ts';
+import { RELEASE_MARK } from '../../../../src/model/worker-features.ts';
+import { register, submit } from '../../../support/cluster/replicas.ts';
 import {
   A,
   add,
@@ -29,9 +29,9 @@ import {
   Story,
   stale,
   times,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 const conflict = (reason: RegExp) => ({ code: 'volumeConflict', id: 'v', reason }) as const;
 /** A volume is pinned if a user has chosen its node. Otherwise the leader has chosen. */

@@ -2,14 +2,14 @@
  * A file must not let a role do what the direct call with the same effect would refuse. Each field
  * of a manifest has a case here, and a new field without a case does not compile.
  */
-import { ROLES, type Role } from '../../../../src/model/access/credentials.js';
-import { allows } from '../../../../src/model/access/permissions.js';
-import type { VolumeDefinition } from '../../../../src/protocol/backups/volume-schemas.js';
-import { type RouteName, routes } from '../../../../src/protocol/routes.js';
-import type { Manifest } from '../../../../src/protocol/schemas/services.js';
-import t from '../../../support/exact-tap.js';
-import { handler, program } from '../../../support/manager/two-teams.js';
-import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import { ROLES, type Role } from '../../../../src/model/access/credentials.ts';
+import { allows } from '../../../../src/model/access/permissions.ts';
+import type { VolumeDefinition } from '../../../../src/protocol/backups/volume-schemas.ts';
+import { type RouteName, routes } from '../../../../src/protocol/routes.ts';
+import type { Manifest } from '../../../../src/protocol/schemas/services.ts';
+import t from '../../../support/exact-tap.ts';
+import { handler, program } from '../../../support/manager/two-teams.ts';
+import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 type Backup = Exclude<VolumeDefinition['backup'], false | undefined>;
 

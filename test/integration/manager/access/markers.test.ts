@@ -6,22 +6,22 @@
  * To add a route, add it to `CASES`. The test itself fills in the path with each of B's names, and
  * tries every parameter of the query. To add a kind of record, add it to furnished-cluster.ts.
  */
-import { nodeId } from '../../../../src/model/ids.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import { contracts } from '../../../../src/protocol/http.js';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import { contracts } from '../../../../src/protocol/http.ts';
 import {
   isWrite,
   type JsonRoute,
   mayCall,
   type RouteName,
   routes,
-} from '../../../../src/protocol/routes.js';
-import { liveRecords } from '../../../support/cluster/live-records.js';
-import t from '../../../support/exact-tap.js';
-import { B, furnish, MARKER } from '../../../support/manager/furnished-cluster.js';
-import { handler, program, toRegistration } from '../../../support/manager/two-teams.js';
-import { callerOf } from '../../../support/services/service-cluster.js';
-import { requestViolation } from '../../../support/simulated/validation.js';
+} from '../../../../src/protocol/routes.ts';
+import { liveRecords } from '../../../support/cluster/live-records.ts';
+import t from '../../../support/exact-tap.ts';
+import { B, furnish, MARKER } from '../../../support/manager/furnished-cluster.ts';
+import { handler, program, toRegistration } from '../../../support/manager/two-teams.ts';
+import { callerOf } from '../../../support/services/service-cluster.ts';
+import { requestViolation } from '../../../support/simulated/validation.ts';
 
 const { cluster, worker, lies } = await furnish();
 const OPERATOR = callerOf('operate', ['a-*']);

@@ -1,15 +1,15 @@
 /** What a worker gets if it registers under the name of a node whose token has been revoked. */
-import { nodeId } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
+import { nodeId } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   createToken,
   type Holder,
   joinAs,
   revoke,
   toRegistration,
-} from '../../../support/manager/two-teams.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
-import { SimRandom } from '../../../support/simulated/random.js';
+} from '../../../support/manager/two-teams.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
+import { SimRandom } from '../../../support/simulated/random.ts';
 
 type Limits = Parameters<typeof createToken>[3];
 

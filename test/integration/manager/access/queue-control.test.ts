@@ -1,13 +1,13 @@
 /** The grant `controlsQueues`, with real tokens over HTTP. */
-import { QuorateClient } from '../../../../src/client/index.js';
-import { readConsoleKey } from '../../../../src/manager/keys/console-key.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import { mayCall, type RouteName, routes } from '../../../../src/protocol/routes.js';
-import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.js';
-import t from '../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { readConsoleKey } from '../../../../src/manager/keys/console-key.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import { mayCall, type RouteName, routes } from '../../../../src/protocol/routes.ts';
+import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.ts';
+import t from '../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const DENIED = { code: 'permissionDenied' };
 

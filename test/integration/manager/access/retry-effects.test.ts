@@ -2,9 +2,9 @@
  * What the retry of a limited caller may set in motion (docs/operations/tls.md#retries), on the
  * state alone. The team has the queue `work`. retry-rights.test.ts has real tokens and workers.
  */
-import type { CommandOf } from '../../../../src/model/command.js';
-import { MAX_WRITE_ENTRIES } from '../../../../src/model/steps/history.js';
-import type { FullSpec, WorkflowSpec } from '../../../../src/model/task.js';
+import type { CommandOf } from '../../../../src/model/command.ts';
+import { MAX_WRITE_ENTRIES } from '../../../../src/model/steps/history.ts';
+import type { FullSpec, WorkflowSpec } from '../../../../src/model/task.ts';
 import {
   after,
   begun,
@@ -12,7 +12,7 @@ import {
   RetryStory,
   startChildren,
   withContents,
-} from '../../../support/cluster/retry-story.js';
+} from '../../../support/cluster/retry-story.ts';
 import {
   add,
   array,
@@ -25,8 +25,8 @@ import {
   retry,
   times,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const SCOPE = ['work'];
 const FOREIGN = { queue: 'other' };

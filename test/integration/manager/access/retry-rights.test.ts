@@ -3,10 +3,10 @@
  * `own` is a handler of team A. Each story is played for a token that is limited to A's queues,
  * and for an unlimited token with the role `submit`, which may not run programs.
  */
-import { taskId } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
-import { handler, offering, program, startChildren } from '../../../support/manager/two-teams.js';
-import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import { taskId } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
+import { handler, offering, program, startChildren } from '../../../support/manager/two-teams.ts';
+import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const TEAM = callerOf('operate', ['a-*']);
 const SUBMITTER = callerOf('submit');

@@ -5,28 +5,28 @@
  */
 import { once } from 'node:events';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../../src/client/index.js';
-import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
-import type { Role } from '../../../../src/model/access/credentials.js';
-import { findDenial } from '../../../../src/model/access/permissions.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { WorkerRequests } from '../../../../src/manager/api/workers/requests.ts';
+import type { Role } from '../../../../src/model/access/credentials.ts';
+import { findDenial } from '../../../../src/model/access/permissions.ts';
 import {
   type JsonRoute,
   mayCall,
   type RouteName,
   routes,
-} from '../../../../src/protocol/routes.js';
-import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.js';
-import { loginHeader } from '../../../../src/protocol/token.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { Worker } from '../../../../src/worker/index.js';
-import { liveRecords } from '../../../support/cluster/live-records.js';
-import { fetchWith } from '../../../support/e2e/http.js';
-import t from '../../../support/exact-tap.js';
-import { startTlsCluster } from '../../../support/manager/in-process-cluster.js';
-import { ALLOWED_ROLES } from '../../../support/manager/route-roles.js';
-import { containing } from '../../../support/pattern.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../../src/protocol/routes.ts';
+import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.ts';
+import { loginHeader } from '../../../../src/protocol/token.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { Worker } from '../../../../src/worker/index.ts';
+import { liveRecords } from '../../../support/cluster/live-records.ts';
+import { fetchWith } from '../../../support/e2e/http.ts';
+import t from '../../../support/exact-tap.ts';
+import { startTlsCluster } from '../../../support/manager/in-process-cluster.ts';
+import { ALLOWED_ROLES } from '../../../support/manager/route-roles.ts';
+import { containing } from '../../../support/pattern.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -2,18 +2,18 @@
 import { createPublicKey, generateKeyPairSync, sign } from 'node:crypto';
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
-import { QuorateClient, Worker } from '../../../../src/index.js';
-import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.js';
-import { withSystemCa } from '../../../../src/protocol/token.js';
-import type { Logger } from '../../../../src/shared/logger.js';
-import { openDialer } from '../../../../src/worker/connection/websocket.js';
-import { temporary } from '../../../support/e2e/cluster.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';
-import { freePort } from '../../../support/manager/process-helpers.js';
-import { startTlsProxy } from '../../../support/manager/tls-proxy.js';
-import { waitUntil } from '../../../support/wait.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
+import { QuorateClient, Worker } from '../../../../src/index.ts';
+import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.ts';
+import { withSystemCa } from '../../../../src/protocol/token.ts';
+import type { Logger } from '../../../../src/shared/logger.ts';
+import { openDialer } from '../../../../src/worker/connection/websocket.ts';
+import { temporary } from '../../../support/e2e/cluster.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
+import { freePort } from '../../../support/manager/process-helpers.ts';
+import { startTlsProxy } from '../../../support/manager/tls-proxy.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 t.setTimeout(600_000);
 

@@ -4,26 +4,26 @@
  * A *scoped* token is limited to some queues. route-roles.ts lists by hand who may call each route.
  */
 import fastify from 'fastify';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
-import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
-import { admitRequests } from '../../../../src/manager/api/http/admission.js';
-import { readConsoleKey } from '../../../../src/manager/keys/console-key.js';
-import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
-import { ROLES, type Role } from '../../../../src/model/access/credentials.js';
-import type { RequiredRole } from '../../../../src/model/access/permissions.js';
-import type { Problem } from '../../../../src/protocol/errors.js';
-import type { Route } from '../../../../src/protocol/routes/route.js';
-import { type RouteName, routes } from '../../../../src/protocol/routes.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { sendRequest } from '../../../support/manager/http-helpers.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
+import type { Authorizer } from '../../../../src/manager/api/access/authorizer.ts';
+import { admitRequests } from '../../../../src/manager/api/http/admission.ts';
+import { readConsoleKey } from '../../../../src/manager/keys/console-key.ts';
+import { ANONYMOUS } from '../../../../src/manager/shared/roles.ts';
+import { ROLES, type Role } from '../../../../src/model/access/credentials.ts';
+import type { RequiredRole } from '../../../../src/model/access/permissions.ts';
+import type { Problem } from '../../../../src/protocol/errors.ts';
+import type { Route } from '../../../../src/protocol/routes/route.ts';
+import { type RouteName, routes } from '../../../../src/protocol/routes.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { sendRequest } from '../../../support/manager/http-helpers.ts';
 import {
   CALL_MS,
   EMPTY_INPUT,
   InProcessCluster,
-} from '../../../support/manager/in-process-cluster.js';
-import { ALLOWED_ROLES, SCOPED_ROUTES } from '../../../support/manager/route-roles.js';
-import { containing } from '../../../support/pattern.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../support/manager/in-process-cluster.ts';
+import { ALLOWED_ROLES, SCOPED_ROUTES } from '../../../support/manager/route-roles.ts';
+import { containing } from '../../../support/pattern.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

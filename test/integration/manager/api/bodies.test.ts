@@ -1,11 +1,11 @@
 /** Large JSON bodies are parsed in parts, with the same outcome as in one go. */
 import { EventEmitter } from 'node:events';
 import type { ServerResponse } from 'node:http';
-import { JsonBody, PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
-import { ParseBudget } from '../../../../src/manager/api/http/parse-budget.js';
-import { MAX_TEXT_DEPTH } from '../../../../src/manager/shared/json-size.js';
-import { stringifyJson } from '../../../../src/model/util/json-numbers.js';
-import t from '../../../support/exact-tap.js';
+import { JsonBody, PART_BYTES } from '../../../../src/manager/api/http/bodies.ts';
+import { ParseBudget } from '../../../../src/manager/api/http/parse-budget.ts';
+import { MAX_TEXT_DEPTH } from '../../../../src/manager/shared/json-size.ts';
+import { stringifyJson } from '../../../../src/model/util/json-numbers.ts';
+import t from '../../../support/exact-tap.ts';
 
 const createResponse = () => Object.assign(new EventEmitter(), { destroyed: false });
 

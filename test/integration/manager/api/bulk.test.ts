@@ -7,16 +7,16 @@
  * such a start. `sim.wait` advances virtual time until a promise settles.
  */
 
-import { findTask } from '../../../../src/cluster/queries/views.js';
-import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.js';
+import { findTask } from '../../../../src/cluster/queries/views.ts';
+import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.ts';
 import {
   BulkChanges,
   type OpenChange,
-} from '../../../../src/manager/leadership/tasks/bulk-changes.js';
-import { taskId } from '../../../../src/model/ids.js';
-import type { BulkProgress, TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import t from '../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+} from '../../../../src/manager/leadership/tasks/bulk-changes.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import type { BulkProgress, TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import t from '../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const run = { type: 'handler', name: 'work' } as const;
 const range = (prefix: string, length: number): string[] =>

@@ -1,9 +1,9 @@
 /** `quorate apply` keeps the settings of a queue that an update has set last. */
-import { QUEUE_SETTINGS } from '../../../../src/model/queue.js';
-import type { QueueOptions } from '../../../../src/protocol/schemas/queues.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import { QUEUE_SETTINGS } from '../../../../src/model/queue.ts';
+import type { QueueOptions } from '../../../../src/protocol/schemas/queues.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const params = { id: 'mail' };
 

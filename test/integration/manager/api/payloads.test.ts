@@ -8,21 +8,21 @@
 
 import { randomBytes } from 'node:crypto';
 import type { FastifyReply } from 'fastify';
-import { QuorateClient } from '../../../../src/client/index.js';
-import { payloadKey } from '../../../../src/cluster/codec/records.js';
-import { Replies } from '../../../../src/manager/api/http/replies.js';
-import type { EncodedPayload } from '../../../../src/model/tasks/payload.js';
-import type { SubmitResult, TaskView } from '../../../../src/protocol/schemas/tasks.js';
-import type { UnaryTransport } from '../../../../src/protocol/transport.js';
-import { sleep } from '../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { decodeToValues, encodeValue } from '../../../../src/shared/payload.js';
-import t from '../../../support/exact-tap.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { payloadKey } from '../../../../src/cluster/codec/records.ts';
+import { Replies } from '../../../../src/manager/api/http/replies.ts';
+import type { EncodedPayload } from '../../../../src/model/tasks/payload.ts';
+import type { SubmitResult, TaskView } from '../../../../src/protocol/schemas/tasks.ts';
+import type { UnaryTransport } from '../../../../src/protocol/transport.ts';
+import { sleep } from '../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { decodeToValues, encodeValue } from '../../../../src/shared/payload.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
+} from '../../../support/manager/virtual-cluster.ts';
 
 /** With its quotes, a text of 2,046 characters is the longest that needs no record of its own. */
 const SIZES = [10, 2046, 2047, 16_000, 300_000];

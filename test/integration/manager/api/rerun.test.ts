@@ -1,13 +1,13 @@
 /** `rerunTask` submits a copy of a finished task. */
 
-import { taskId } from '../../../../src/model/ids.js';
-import { REQUEST_ROWS } from '../../../../src/model/options/task.js';
-import { mayRunAgain } from '../../../../src/model/tasks/attempts.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import type { TaskView } from '../../../../src/protocol/schemas/tasks.js';
-import t from '../../../support/exact-tap.js';
-import { handler, program } from '../../../support/manager/two-teams.js';
-import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import { taskId } from '../../../../src/model/ids.ts';
+import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
+import { mayRunAgain } from '../../../../src/model/tasks/attempts.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
+import t from '../../../support/exact-tap.ts';
+import { handler, program } from '../../../support/manager/two-teams.ts';
+import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const WORK = handler('work');
 const named = (id: string) => ({ params: { id } });

@@ -8,28 +8,28 @@
  * `sim.wait(promise, ms)` advances virtual time until the promise settles, and fails after `ms`.
  */
 
-import { QuorateClient } from '../../../../src/client/index.js';
-import { getInputParser } from '../../../../src/manager/api/http/input.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { getInputParser } from '../../../../src/manager/api/http/input.ts';
 import {
   MAX_IDLE_MS,
   MAX_WAIT_SETS,
   MAX_WAITS,
   type WaitSets,
-} from '../../../../src/manager/leadership/tasks/wait-sets.js';
-import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
-import { taskId } from '../../../../src/model/ids.js';
+} from '../../../../src/manager/leadership/tasks/wait-sets.ts';
+import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.ts';
+import { taskId } from '../../../../src/model/ids.ts';
 import {
   type ErrorCode,
   errorToProblem,
   problem,
   type QuorateError,
-} from '../../../../src/protocol/errors.js';
-import type { JsonRoute } from '../../../../src/protocol/routes.js';
-import type { UnaryTransport } from '../../../../src/protocol/transport.js';
-import t from '../../../support/exact-tap.js';
-import { running, succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { take } from '../../../support/sdk/stream-events.js';
-import { seededRandom } from '../../../support/seeded-random.js';
+} from '../../../../src/protocol/errors.ts';
+import type { JsonRoute } from '../../../../src/protocol/routes.ts';
+import type { UnaryTransport } from '../../../../src/protocol/transport.ts';
+import t from '../../../support/exact-tap.ts';
+import { running, succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { take } from '../../../support/sdk/stream-events.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
 
 /** What the client sees when the proxy loses a response. */
 const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterMs: 0 } as const;

@@ -2,10 +2,10 @@
  * Two machines with copies of one data directory, in virtual time. In the incarnation
  * `KEY.START.BOOT`, both have the same KEY, and each machine has its own BOOT.
  */
-import { nodeId } from '../../../../src/model/ids.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const LEASE_MS = 6000;
 const HEARTBEAT_MS = 2000;

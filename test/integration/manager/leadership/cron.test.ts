@@ -3,8 +3,8 @@
  * one run per instant.
  */
 
-import { nextRun } from '../../../../src/manager/schedules/cron.js';
-import t from '../../../support/exact-tap.js';
+import { nextRun } from '../../../../src/manager/schedules/cron.ts';
+import t from '../../../support/exact-tap.ts';
 
 const HOUR = 3_600_000;
 

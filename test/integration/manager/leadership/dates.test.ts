@@ -8,24 +8,24 @@
  * cluster time, by the opposite of the change in `aheadMs`.
  */
 
-import { serverId } from '../../../../raft/ids.js';
-import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.js';
-import { taskWithDates } from '../../../../src/cluster/queries/dates.js';
-import { taskView } from '../../../../src/cluster/queries/views.js';
-import { WallClocks } from '../../../../src/manager/leadership/wall-clocks.js';
-import { createMetrics } from '../../../../src/manager/metrics/create-metrics.js';
-import { withLinks } from '../../../../src/manager/tasks/dependencies.js';
-import { downtimeSince, toClusterTime, toWallTime } from '../../../../src/model/dates.js';
-import { taskId } from '../../../../src/model/ids.js';
-import { nextDueMs } from '../../../../src/scheduler/timers.js';
-import { Cluster, handler, readInline, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+import { serverId } from '../../../../raft/ids.ts';
+import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.ts';
+import { taskWithDates } from '../../../../src/cluster/queries/dates.ts';
+import { taskView } from '../../../../src/cluster/queries/views.ts';
+import { WallClocks } from '../../../../src/manager/leadership/wall-clocks.ts';
+import { createMetrics } from '../../../../src/manager/metrics/create-metrics.ts';
+import { withLinks } from '../../../../src/manager/tasks/dependencies.ts';
+import { downtimeSince, toClusterTime, toWallTime } from '../../../../src/model/dates.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import { nextDueMs } from '../../../../src/scheduler/timers.ts';
+import { Cluster, handler, readInline, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { slow } from '../../../support/slow.ts';
 
 const DAY_MS = 86_400_000;
 const SERVERS = [1, 2, 3].map(serverId);

@@ -9,27 +9,27 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { serverId } from '../../../../raft/ids.js';
-import { DueSchedules } from '../../../../src/manager/leadership/controllers/schedules.js';
-import { Machines } from '../../../../src/manager/leadership/manager-reports.js';
-import { probeVoters, Readiness } from '../../../../src/manager/replica/readiness.js';
+import { serverId } from '../../../../raft/ids.ts';
+import { DueSchedules } from '../../../../src/manager/leadership/controllers/schedules.ts';
+import { Machines } from '../../../../src/manager/leadership/manager-reports.ts';
+import { probeVoters, Readiness } from '../../../../src/manager/replica/readiness.ts';
 import {
   getDiskLevel,
   getDiskThresholds,
   reserveBytes,
   safeWriteRate,
-} from '../../../../src/manager/shared/disk-space.js';
-import { DiskWatch } from '../../../../src/manager/shared/disk-watch.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/shared/disk-space.ts';
+import { DiskWatch } from '../../../../src/manager/shared/disk-watch.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 const GB = 1e9;
 

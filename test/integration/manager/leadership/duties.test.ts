@@ -5,20 +5,20 @@
  * The test plays the workers: `sim.report` sends a report, or without items a heartbeat.
  */
 
-import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.js';
-import { Leadership } from '../../../../src/manager/leadership/leadership.js';
-import { Machines } from '../../../../src/manager/leadership/manager-reports.js';
-import { HandoffCache } from '../../../../src/manager/leadership/state-for-next-leader.js';
-import { QueueRecorder } from '../../../../src/manager/shared/queues/recorder.js';
-import type { Command } from '../../../../src/model/command.js';
-import t from '../../../support/exact-tap.js';
+import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.ts';
+import { Leadership } from '../../../../src/manager/leadership/leadership.ts';
+import { Machines } from '../../../../src/manager/leadership/manager-reports.ts';
+import { HandoffCache } from '../../../../src/manager/leadership/state-for-next-leader.ts';
+import { QueueRecorder } from '../../../../src/manager/shared/queues/recorder.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   running,
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
-import { tick } from '../../../support/promises.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { tick } from '../../../support/promises.ts';
 
 t.test(
   'a decision that cannot be written is retried for as long as the leader leads',

@@ -1,13 +1,13 @@
-import { logIndex, plus } from '../../../../raft/ids.js';
-import { chooseFirstVersion } from '../../../../src/cluster/commands/cluster-version.js';
-import { readBatch } from '../../../../src/manager/replica/apply-entry.js';
-import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../../src/model/versions.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { startMemoryManager } from '../../../../src/testing/memory-manager.js';
-import { submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { logIndex, plus } from '../../../../raft/ids.ts';
+import { chooseFirstVersion } from '../../../../src/cluster/commands/cluster-version.ts';
+import { readBatch } from '../../../../src/manager/replica/apply-entry.ts';
+import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../../src/model/versions.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { startMemoryManager } from '../../../../src/testing/memory-manager.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const NEWEST = getNewestVersion(VERSIONS);
 const OLDEST = OLDEST_PEER_VERSION.number;

@@ -4,24 +4,24 @@
  * the leader is ready.
  */
 
-import type { ApiHandlers } from '../../../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../../../src/manager/api/api.ts';
 import {
   ANONYMOUS_PEER,
   type GatewayOptions,
   MAX_INVITED,
   WorkerGateway,
-} from '../../../../src/manager/api/workers/gateway.js';
-import { createInbox, createMessageBudget } from '../../../../src/manager/api/workers/inbox.js';
-import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
-import { WorkQueue } from '../../../../src/manager/overload/work-queue.js';
-import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
-import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
-import type { LeaderInfo } from '../../../../src/protocol/worker-messages.js';
-import t from '../../../support/exact-tap.js';
-import { memoryLogger } from '../../../support/manager/process-helpers.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
+} from '../../../../src/manager/api/workers/gateway.ts';
+import { createInbox, createMessageBudget } from '../../../../src/manager/api/workers/inbox.ts';
+import { WorkerRequests } from '../../../../src/manager/api/workers/requests.ts';
+import { WorkQueue } from '../../../../src/manager/overload/work-queue.ts';
+import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.ts';
+import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.ts';
+import type { LeaderInfo } from '../../../../src/protocol/worker-messages.ts';
+import t from '../../../support/exact-tap.ts';
+import { memoryLogger } from '../../../support/manager/process-helpers.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
 
 const HEARTBEAT: AssignmentUpdate = { type: 'heartbeat', term: 1, revision: 2 };
 

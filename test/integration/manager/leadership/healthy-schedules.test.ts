@@ -1,8 +1,8 @@
 /** When the skipped times of a schedule with `every: 1s` and `overlap: skip` mean that it fails. */
 
-import { taskId } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { taskId } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 interface Runs {
   /** Each attempt ends after this time. Without it, attempts hang. */

@@ -1,9 +1,9 @@
 /**
  * When the state is nearly full, its last tenth is kept from a queue that holds over half of it.
  */
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t from '../../../support/exact-tap.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 t.test('a queue without a worker does not stop the schedule of another', async (t) => {
   const cluster = await ServiceCluster.open([]);

@@ -6,15 +6,15 @@
  * `sim.codeOf` returns the error code of a call, or 'ok'.
  */
 
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   running,
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
-import { containing } from '../../../support/pattern.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { containing } from '../../../support/pattern.ts';
 
 t.test(
   'any of three managers accepts writes and reads, and no acknowledged write is lost when the leader dies',

@@ -8,9 +8,9 @@
  * that a leader passes on to its successor, which hands them to `begin`.
  */
 
-import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/nodes/liveness.js';
-import { type NodeId, nodeId, session } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
+import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/nodes/liveness.ts';
+import { type NodeId, nodeId, session } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
 
 const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((node) => node.nodeId);
 

@@ -6,10 +6,10 @@
  * so the *brake* gives them a second lease.
  */
 
-import { computeSilentNodeAlerts } from '../../../../src/manager/alerts/nodes.js';
-import { nodeId, taskId } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
+import { computeSilentNodeAlerts } from '../../../../src/manager/alerts/nodes.ts';
+import { nodeId, taskId } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
 
 const getNode = ({ replica }: VirtualManager, id: string) => replica.state.nodes.get(nodeId(id));
 const getStatus = ({ replica }: VirtualManager, id: string) =>

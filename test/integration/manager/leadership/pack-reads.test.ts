@@ -3,14 +3,14 @@
  * touches tasks that are scattered over many packs, the leader divides it into several batches.
  */
 
-import { logIndex, term } from '../../../../raft/ids.js';
-import { plainConfiguration } from '../../../../raft/membership.js';
-import { findTask } from '../../../../src/cluster/queries/views.js';
-import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
-import { taskId } from '../../../../src/model/ids.js';
-import type { Task } from '../../../../src/model/task.js';
-import t from '../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { logIndex, term } from '../../../../raft/ids.ts';
+import { plainConfiguration } from '../../../../raft/membership.ts';
+import { findTask } from '../../../../src/cluster/queries/views.ts';
+import { StateWriter } from '../../../../src/manager/replica/state-writer.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import type { Task } from '../../../../src/model/task.ts';
+import t from '../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const DUE_COUNT = 150;
 /** One batch may read at most this many packs, each of which has 16 tasks with `input`. */

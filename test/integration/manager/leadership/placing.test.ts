@@ -5,10 +5,10 @@
  * A *batch* is a group of commands that commit together. Each batch gives the state a new
  * `revision`, so changes with the same revision come from the same batch.
  */
-import t from '../../../support/exact-tap.js';
-import { readLoggedCommands } from '../../../support/manager/logged-commands.js';
-import type { VirtualManager } from '../../../support/manager/virtual-cluster.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import t from '../../../support/exact-tap.ts';
+import { readLoggedCommands } from '../../../support/manager/logged-commands.ts';
+import type { VirtualManager } from '../../../support/manager/virtual-cluster.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);

@@ -6,19 +6,19 @@
  * stays pending until the test cancels it.
  */
 
-import { DueSchedules } from '../../../../src/manager/leadership/controllers/schedules.js';
-import { nextRun } from '../../../../src/manager/schedules/cron.js';
-import { getDueOccurrences, nextOccurrence } from '../../../../src/manager/schedules/trigger.js';
-import { isFailing, type Schedule } from '../../../../src/model/schedule.js';
-import type { ScheduleBody, ScheduleView } from '../../../../src/protocol/schemas/schedules.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { setQueue } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+import { DueSchedules } from '../../../../src/manager/leadership/controllers/schedules.ts';
+import { nextRun } from '../../../../src/manager/schedules/cron.ts';
+import { getDueOccurrences, nextOccurrence } from '../../../../src/manager/schedules/trigger.ts';
+import { isFailing, type Schedule } from '../../../../src/model/schedule.ts';
+import type { ScheduleBody, ScheduleView } from '../../../../src/protocol/schemas/schedules.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { setQueue } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   VirtualCluster,
   type VirtualClusterOptions,
-} from '../../../support/manager/virtual-cluster.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { slow } from '../../../support/slow.ts';
 
 t.setTimeout(300_000);
 

@@ -1,8 +1,8 @@
 /** The size limit of the state in a cluster on virtual time. */
 
-import { ParseBudget } from '../../../../src/manager/api/http/parse-budget.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { ParseBudget } from '../../../../src/manager/api/http/parse-budget.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const MEBI = 1 << 20;
 const runOf = (bytes: number) => ({ type: 'exec', argv: ['x'.repeat(bytes)] }) as const;

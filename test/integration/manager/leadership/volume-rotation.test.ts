@@ -5,10 +5,10 @@
  * Only one node at a time can have a volume. That node is the volume's *keeper*.
  */
 
-import { nodeId } from '../../../../src/model/ids.js';
-import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-rotation.js';
-import { Cluster } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-rotation.ts';
+import { Cluster } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** Nodes a, b and c, each with one slot. Node a is the manager's own, and begins with x and y. */
 function open() {

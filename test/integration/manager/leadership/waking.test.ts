@@ -1,7 +1,7 @@
 /** When a suspended task is assigned again, in which batch, and to which node. */
-import t from '../../../support/exact-tap.js';
-import { readLoggedCommands } from '../../../support/manager/logged-commands.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import t from '../../../support/exact-tap.ts';
+import { readLoggedCommands } from '../../../support/manager/logged-commands.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 async function open(slots: Record<string, number> = { a: 8 }) {
   const sim = await VirtualCluster.open({ managers: 3 });

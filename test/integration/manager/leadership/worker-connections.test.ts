@@ -6,10 +6,10 @@
  * message to the worker, and `received` confirms one.
  */
 
-import type { Watch } from '../../../../src/manager/leadership/assignments/watch.js';
-import { nodeId, session as toSession } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
+import type { Watch } from '../../../../src/manager/leadership/assignments/watch.ts';
+import { nodeId, session as toSession } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
 
 const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);

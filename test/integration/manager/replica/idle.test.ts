@@ -6,20 +6,20 @@
  * inside `sim.wait`, `sim.until` and `sim.elapse`.
  */
 
-import type { Leadership } from '../../../../src/manager/leadership/leadership.js';
-import { Ticker } from '../../../../src/manager/replica/ticker.js';
-import { nodeId, session, taskId } from '../../../../src/model/ids.js';
-import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.js';
-import { atNextPeriod } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
+import type { Leadership } from '../../../../src/manager/leadership/leadership.ts';
+import { Ticker } from '../../../../src/manager/replica/ticker.ts';
+import { nodeId, session, taskId } from '../../../../src/model/ids.ts';
+import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.ts';
+import { atNextPeriod } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   running,
   succeeded,
   VirtualCluster,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { isQuick } from '../../../support/slow.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { isQuick } from '../../../support/slow.ts';
 
 const MINUTE_MS = 60_000;
 const TICK_MS = 50;

@@ -8,9 +8,9 @@
  * it returned nothing), or else its error code or its state.
  */
 import { EventEmitter } from 'node:events';
-import type { Handler, HandlerContext } from '../../../../src/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { hang, ONCE, start } from '../../../support/sdk/step-cluster.js';
+import type { Handler, HandlerContext } from '../../../../src/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { hang, ONCE, start } from '../../../support/sdk/step-cluster.ts';
 
 const REFUSED = { code: 'retryRejected', message: /the step "answer" .*returned after the cancel/ };
 

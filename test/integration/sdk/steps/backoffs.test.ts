@@ -10,12 +10,12 @@
  * it returned nothing), or else its error code or its state.
  */
 import { Mutex } from 'async-mutex';
-import { type Handler, PostponeError, RetryAfterError } from '../../../../src/index.js';
-import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
-import type { Test } from '../../../support/exact-tap.js';
-import t from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { hang, raise, START, start } from '../../../support/sdk/step-cluster.js';
+import { type Handler, PostponeError, RetryAfterError } from '../../../../src/index.ts';
+import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import t from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { hang, raise, START, start } from '../../../support/sdk/step-cluster.ts';
 
 const fail = raise(new Error('down'));
 const fixedBackoff = (delay: string) => ({ backoff: { delay, maxDelay: delay, jitter: 0 } });

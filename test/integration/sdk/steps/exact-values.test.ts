@@ -1,14 +1,14 @@
 /** A value arrives as it was sent, or the call fails. values.test.ts explains the helpers. */
 import { inspect, isDeepStrictEqual } from 'node:util';
 import { runInNewContext } from 'node:vm';
-import { type Handler, type HandlerContext, withMiddleware } from '../../../../src/index.js';
-import { RULES } from '../../../../src/model/versions.js';
-import { encodeStepValue } from '../../../../src/worker/executors/handler/steps/requests.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import t from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
-import { assignment } from '../../../support/worker/helpers.js';
+import { type Handler, type HandlerContext, withMiddleware } from '../../../../src/index.ts';
+import { RULES } from '../../../../src/model/versions.ts';
+import { encodeStepValue } from '../../../../src/worker/executors/handler/steps/requests.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import t from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
 
 const AT = new Date('2001-01-01');
 

@@ -5,13 +5,13 @@ import {
   type Handler,
   NonRetryableError,
   RetryAfterError,
-} from '../../../../src/index.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { startMemoryManager } from '../../../../src/testing/memory-manager.js';
-import { TestCluster } from '../../../../src/testing/test-cluster.js';
-import { VirtualClock } from '../../../../src/testing/virtual-clock.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { hang, raise, START } from '../../../support/sdk/step-cluster.js';
+} from '../../../../src/index.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { startMemoryManager } from '../../../../src/testing/memory-manager.ts';
+import { TestCluster } from '../../../../src/testing/test-cluster.ts';
+import { VirtualClock } from '../../../../src/testing/virtual-clock.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { hang, raise, START } from '../../../support/sdk/step-cluster.ts';
 
 const handlers = defineHandlers({
   child: raise(Object.assign(new NonRetryableError('no'), { code: 'card', reason: 'funds' })),

@@ -1,9 +1,9 @@
 /** What it means for other tasks that a handler has begun its steps (docs/guides/steps.md). */
 
-import { type HandlerContext, type Handlers, NonRetryableError } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
+import { type HandlerContext, type Handlers, NonRetryableError } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
 
 /** The time at which the virtual clock starts. */
 const START = 2e12;

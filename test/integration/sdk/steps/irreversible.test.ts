@@ -1,11 +1,11 @@
 /** Steps with the option `irreversible` (docs/guides/sagas.md#irreversible-steps). */
-import type { HandlerContext, StepContext } from '../../../../src/index.js';
-import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
-import t from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { openFleet } from '../../../support/probation/fleet.js';
-import { raise, START } from '../../../support/sdk/step-cluster.js';
-import { refuse, startSaga } from './saga-cluster.js';
+import type { HandlerContext, StepContext } from '../../../../src/index.ts';
+import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.ts';
+import t from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { openFleet } from '../../../support/probation/fleet.ts';
+import { raise, START } from '../../../support/sdk/step-cluster.ts';
+import { refuse, startSaga } from './saga-cluster.ts';
 
 const WITHOUT_UNDO = { irreversible: true };
 const IRREVERSIBLE = { ...WITHOUT_UNDO, undo: () => {} };

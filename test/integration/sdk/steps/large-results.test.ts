@@ -1,8 +1,8 @@
 /** The limit on the results that one run collects (docs/guides/steps.md#large-results). */
-import { type HandlerContext, NonRetryableError } from '../../../../src/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { refuse, startSaga } from './saga-cluster.js';
+import { type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { refuse, startSaga } from './saga-cluster.ts';
 
 const MEGABYTE = 1_000_000;
 

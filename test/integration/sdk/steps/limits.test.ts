@@ -4,10 +4,10 @@
  * A task's history holds its stored steps and waits: at most 10,000 entries and 16 MiB.
  */
 import { randomBytes } from 'node:crypto';
-import type { HandlerContext, Handlers } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { isQuick, slow } from '../../../support/slow.js';
+import type { HandlerContext, Handlers } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { isQuick, slow } from '../../../support/slow.ts';
 
 type Run = (input: never, context: HandlerContext) => unknown;
 

@@ -1,8 +1,8 @@
 /** The values and errors that Node.js 26 has, and that older releases lacked. */
 import { Temporal as Polyfill } from 'temporal-polyfill';
-import { restoreParts } from '../../../../src/worker/executors/handler/steps/restored-values.js';
-import t from '../../../support/exact-tap.js';
-import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
+import { restoreParts } from '../../../../src/worker/executors/handler/steps/restored-values.ts';
+import t from '../../../support/exact-tap.ts';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
 
 const TIMES = [
   Temporal.Instant.from('2027-01-31T00:00:00.000000001Z'),

@@ -1,7 +1,7 @@
 /** The check of a signal's value, which `quorate signal` has parsed from a text. */
-import { parsePayload } from '../../../../src/model/util/json-numbers.js';
-import t from '../../../support/exact-tap.js';
-import { start } from '../../../support/sdk/step-cluster.js';
+import { parsePayload } from '../../../../src/model/util/json-numbers.ts';
+import t from '../../../support/exact-tap.ts';
+import { start } from '../../../support/sdk/step-cluster.ts';
 
 t.test('a 64-bit id keeps its value', async (t) => {
   const { client, log, submit, outcomeAfter } = await start(t);

@@ -2,10 +2,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
-import { defineHandlers, type Handlers, SuspendedError } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { packageRoot } from '../../../support/package-root.js';
-import { hang, start } from '../../../support/sdk/step-cluster.js';
+import { defineHandlers, type Handlers, SuspendedError } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { packageRoot } from '../../../support/package-root.ts';
+import { hang, start } from '../../../support/sdk/step-cluster.ts';
 
 /** Runs the block of the guide with these global names, and returns the handlers that it defines. */
 function loadRecipe(globals: Record<string, unknown>): Promise<Handlers> {

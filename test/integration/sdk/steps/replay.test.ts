@@ -18,10 +18,10 @@ import {
   RetryAfterError,
   StoppedError,
   withMiddleware,
-} from '../../../../src/index.js';
-import { traceAttempts } from '../../../../src/opentelemetry/index.js';
-import t from '../../../support/exact-tap.js';
-import { ONCE, raise, START, start } from '../../../support/sdk/step-cluster.js';
+} from '../../../../src/index.ts';
+import { traceAttempts } from '../../../../src/opentelemetry/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { ONCE, raise, START, start } from '../../../support/sdk/step-cluster.ts';
 
 t.test('a step has its own count and backoff, which its errors can override', async (t) => {
   const { cluster, client, log, submit, outcomeAfter } = await start(t);

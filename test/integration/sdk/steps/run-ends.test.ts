@@ -11,10 +11,10 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Mutex } from 'async-mutex';
 import pLimit, { type LimitFunction } from 'p-limit';
-import { type Handler, PostponeError, SuspendedError } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { hang, ONCE, raise, START, start } from '../../../support/sdk/step-cluster.js';
-import { slow } from '../../../support/slow.js';
+import { type Handler, PostponeError, SuspendedError } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { hang, ONCE, raise, START, start } from '../../../support/sdk/step-cluster.ts';
+import { slow } from '../../../support/slow.ts';
 
 const fail = raise(new Error('down'));
 const LONG_BACKOFF = { backoff: { delay: '1h' } };

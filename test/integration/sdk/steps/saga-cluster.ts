@@ -1,7 +1,7 @@
 /** What the tests of steps with an `undo` share. */
-import { type HandlerContext, NonRetryableError } from '../../../../src/index.js';
-import type { Test } from '../../../support/exact-tap.js';
-import { raise, start } from '../../../support/sdk/step-cluster.js';
+import { type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import { raise, start } from '../../../support/sdk/step-cluster.ts';
 
 export const refuse = raise(new NonRetryableError('refused'));
 

@@ -2,10 +2,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
-import { defineHandlers, type Handlers, NonRetryableError } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { packageRoot } from '../../../support/package-root.js';
+import { defineHandlers, type Handlers, NonRetryableError } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { packageRoot } from '../../../support/package-root.ts';
 
 /** The handlers of all examples that call the shop. The first example defines `call` for the others. */
 function loadHandlers(fetch: Shop['fetch']): Handlers {

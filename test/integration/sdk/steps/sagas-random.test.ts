@@ -8,12 +8,12 @@ import {
   NonRetryableError,
   QuorateError,
   StoppedError,
-} from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t from '../../../support/exact-tap.js';
-import { SagaChecker, type SagaRun } from '../../../support/sdk/saga-checker.js';
-import { START } from '../../../support/sdk/step-cluster.js';
-import { SimRandom } from '../../../support/simulated/random.js';
+} from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { SagaChecker, type SagaRun } from '../../../support/sdk/saga-checker.ts';
+import { START } from '../../../support/sdk/step-cluster.ts';
+import { SimRandom } from '../../../support/simulated/random.ts';
 
 const SEEDS = Number(process.env['SAGA_SEEDS'] ?? 6);
 const ROOTS = 8;

@@ -1,9 +1,9 @@
 /** Retries of sagas and of their children, judged by the side effects that users would see. */
-import { type HandlerContext, type Handlers, NonRetryableError } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { START } from '../../../support/sdk/step-cluster.js';
+import { type HandlerContext, type Handlers, NonRetryableError } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { START } from '../../../support/sdk/step-cluster.ts';
 
 /** A handler's context, with shorter ways to call a step and children. */
 interface Saga extends HandlerContext {

@@ -7,10 +7,10 @@
  */
 import { randomBytes } from 'node:crypto';
 import pLimit from 'p-limit';
-import type { HandlerContext, Handlers } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+import type { HandlerContext, Handlers } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 type Run = (input: never, context: HandlerContext) => unknown;
 

@@ -1,10 +1,10 @@
 /** What could keep a saga from being undone, or hide that it was not. undo.test.ts has the basics. */
 import pLimit from 'p-limit';
-import { type HandlerContext, PostponeError } from '../../../../src/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { ONCE, raise, START } from '../../../support/sdk/step-cluster.js';
-import { refuse, startSaga } from './saga-cluster.js';
+import { type HandlerContext, PostponeError } from '../../../../src/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { ONCE, raise, START } from '../../../support/sdk/step-cluster.ts';
+import { refuse, startSaga } from './saga-cluster.ts';
 
 const HOUR_MS = 3_600_000;
 const unavailable = raise(new Error('503'));

@@ -5,12 +5,12 @@ import {
   RetryAfterError,
   SkipError,
   withMiddleware,
-} from '../../../../src/index.js';
-import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { hang, ONCE, raise, START } from '../../../support/sdk/step-cluster.js';
-import { refuse, startSaga } from './saga-cluster.js';
+} from '../../../../src/index.ts';
+import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { hang, ONCE, raise, START } from '../../../support/sdk/step-cluster.ts';
+import { refuse, startSaga } from './saga-cluster.ts';
 
 t.test('a task that fails for good is undone, and the last step comes first', async (t) => {
   const { client, log, submit, stateAfter, getError } = await startSaga(t);

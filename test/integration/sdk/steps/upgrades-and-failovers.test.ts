@@ -1,8 +1,8 @@
 /** Large results, kept chunks and irreversible steps, across an upgrade and a change of the leader. */
-import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.js';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
-import t from '../../../support/exact-tap.js';
-import { type Fleet, openFleet } from '../../../support/probation/fleet.js';
+import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
+import t from '../../../support/exact-tap.ts';
+import { type Fleet, openFleet } from '../../../support/probation/fleet.ts';
 
 const page: Handler = () => 'x'.repeat(1_000_000);
 const PAGES = Array.from({ length: 34 }, () => ({ name: 'page' }));

@@ -10,10 +10,10 @@
 import { PassThrough } from 'node:stream';
 import { APICallError, generateText } from 'ai';
 import { MockLanguageModelV3 } from 'ai/test';
-import { type Handler, NonRetryableError, toTaskId } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
+import { type Handler, NonRetryableError, toTaskId } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
 
 class Row {
   id = 7;

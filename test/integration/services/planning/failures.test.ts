@@ -1,12 +1,12 @@
 /** What the planner does about unhealthy instances, lost nodes, drains and overdue rollouts. */
 
-import { findBeforeRollout } from '../../../../src/cluster/queries/services/rollout-gates.js';
-import { nodeId } from '../../../../src/model/ids.js';
-import { getVersion } from '../../../../src/model/service.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.js';
-import { planService } from '../../../../src/scheduler/services/reconcile.js';
-import t from '../../../support/exact-tap.js';
+import { findBeforeRollout } from '../../../../src/cluster/queries/services/rollout-gates.ts';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { getVersion } from '../../../../src/model/service.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.ts';
+import { planService } from '../../../../src/scheduler/services/reconcile.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   EXCLUSIVE,
   GLOBAL,
@@ -18,8 +18,8 @@ import {
   serving,
   slots,
   writer,
-} from '../../../support/services/definitions.js';
-import { SECOND, StateCluster, UPDATE } from '../../../support/services/state-cluster.js';
+} from '../../../support/services/definitions.ts';
+import { SECOND, StateCluster, UPDATE } from '../../../support/services/state-cluster.ts';
 
 t.test('an instance that has never become healthy is stopped at once', async (t) => {
   const cluster = new StateCluster(4);

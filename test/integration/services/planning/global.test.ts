@@ -1,6 +1,6 @@
 /** How a global service keeps one instance on each matching node. */
 
-import t from '../../../support/exact-tap.js';
+import t from '../../../support/exact-tap.ts';
 import {
   GLOBAL,
   MIGRATES,
@@ -12,8 +12,8 @@ import {
   STOPS_FIRST,
   serving,
   slots,
-} from '../../../support/services/definitions.js';
-import { SECOND, StateCluster } from '../../../support/services/state-cluster.js';
+} from '../../../support/services/definitions.ts';
+import { SECOND, StateCluster } from '../../../support/services/state-cluster.ts';
 
 const global = (name: string, ...fields: object[]) => program(name, GLOBAL, ...fields);
 

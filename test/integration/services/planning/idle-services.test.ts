@@ -7,10 +7,10 @@
  * virtual.
  */
 import { mock } from 'node:test';
-import { followReferences } from '../../../../src/cluster/queries/services/addresses.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import t from '../../../support/exact-tap.js';
-import { idsOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import { followReferences } from '../../../../src/cluster/queries/services/addresses.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import t from '../../../support/exact-tap.ts';
+import { idsOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 t.test('a service at rest is planned rarely, but it is still planned', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);

@@ -1,9 +1,9 @@
 /** What a user is told about a service that does not run as desired. */
 
-import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
-import { describeNoSingleNode } from '../../../../src/scheduler/services/obstacles.js';
-import { submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+import { RELEASE_MARK } from '../../../../src/model/worker-features.ts';
+import { describeNoSingleNode } from '../../../../src/scheduler/services/obstacles.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   GLOBAL,
   MIGRATES,
@@ -16,8 +16,8 @@ import {
   serving,
   slots,
   writer,
-} from '../../../support/services/definitions.js';
-import { StateCluster, UPDATE } from '../../../support/services/state-cluster.js';
+} from '../../../support/services/definitions.ts';
+import { StateCluster, UPDATE } from '../../../support/services/state-cluster.ts';
 
 const VOLUME = { volumes: [{ name: 'data' }] };
 

@@ -6,9 +6,9 @@
  * outages.
  */
 
-import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.js';
-import t from '../../../support/exact-tap.js';
-import { firstIdOf, idsOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.ts';
+import t from '../../../support/exact-tap.ts';
+import { firstIdOf, idsOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 /** The version and state of each instance, sorted, as in `v1 healthy`. */
 async function describe(cluster: ServiceCluster): Promise<string[]> {

@@ -1,7 +1,7 @@
 /** Which nodes get the instances of a replicated service, and the room that it reserves. */
 
-import { nodeId } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
+import { nodeId } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   EXCLUSIVE,
   GLOBAL,
@@ -15,8 +15,8 @@ import {
   serving,
   slots,
   writer,
-} from '../../../support/services/definitions.js';
-import { StateCluster, UPDATE } from '../../../support/services/state-cluster.js';
+} from '../../../support/services/definitions.ts';
+import { StateCluster, UPDATE } from '../../../support/services/state-cluster.ts';
 
 const BY_ZONE = { spreadBy: 'zone' };
 const inZones = (...zones: string[]) => zones.map((zone) => ({ zone, slots: 2 }));

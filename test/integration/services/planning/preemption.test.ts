@@ -6,15 +6,15 @@
  * token is limited to those queues. The jobs are in the queue `work`.
  */
 
-import { formatTaskDetail } from '../../../../src/cli/lib/text/describe.js';
-import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.js';
-import t from '../../../support/exact-tap.js';
+import { formatTaskDetail } from '../../../../src/cli/lib/text/describe.ts';
+import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   callerOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../../support/services/service-cluster.js';
+} from '../../../support/services/service-cluster.ts';
 
 const run = { type: 'handler', name: 'work' };
 

@@ -10,21 +10,21 @@
  * is created.
  */
 
-import { formatNodeTable } from '../../../../src/cli/lib/text/describe.js';
-import type { TaskId } from '../../../../src/model/ids.js';
-import type { Service } from '../../../../src/model/service.js';
-import type { Task } from '../../../../src/model/task.js';
-import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.js';
-import { explain as explainTask } from '../../../../src/scheduler/explain/explain.js';
-import { PortPool } from '../../../../src/worker/services/ports.js';
-import t from '../../../support/exact-tap.js';
+import { formatNodeTable } from '../../../../src/cli/lib/text/describe.ts';
+import type { TaskId } from '../../../../src/model/ids.ts';
+import type { Service } from '../../../../src/model/service.ts';
+import type { Task } from '../../../../src/model/task.ts';
+import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.ts';
+import { explain as explainTask } from '../../../../src/scheduler/explain/explain.ts';
+import { PortPool } from '../../../../src/worker/services/ports.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   callerOf,
   type FakeWorker,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../../support/services/service-cluster.js';
+} from '../../../support/services/service-cluster.ts';
 
 const SLOTS = 3;
 const update = { minHealthyTime: 0 };

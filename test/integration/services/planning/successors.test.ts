@@ -1,9 +1,9 @@
 /** Which version takes the place of an old instance that ends during an update. */
 
-import { findInstanceOf } from '../../../../src/cluster/queries/services/instance-workers.js';
-import type { NodeEntry } from '../../../../src/cluster/state/state.js';
-import { planService } from '../../../../src/scheduler/services/reconcile.js';
-import t from '../../../support/exact-tap.js';
+import { findInstanceOf } from '../../../../src/cluster/queries/services/instance-workers.ts';
+import type { NodeEntry } from '../../../../src/cluster/state/state.ts';
+import { planService } from '../../../../src/scheduler/services/reconcile.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   EXCLUSIVE,
   GLOBAL,
@@ -14,8 +14,8 @@ import {
   serving,
   slots,
   writer,
-} from '../../../support/services/definitions.js';
-import { SECOND, StateCluster, UPDATE } from '../../../support/services/state-cluster.js';
+} from '../../../support/services/definitions.ts';
+import { SECOND, StateCluster, UPDATE } from '../../../support/services/state-cluster.ts';
 
 /** Updates `web` to a version that hangs, crashes an old instance, and waits for its backoff. */
 async function crashDuringUpdate(cluster: StateCluster, ...fields: object[]): Promise<string> {

@@ -5,8 +5,8 @@
  * The workers are fakes in virtual time. While `isDependencyDown` is set, new instances stay
  * `starting`. The tests then report `unhealthy` to act out a missed deadline.
  */
-import t from '../../../support/exact-tap.js';
-import { firstIdOf, idsOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import t from '../../../support/exact-tap.ts';
+import { firstIdOf, idsOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 /**
  * Waits until `count` instances are starting, and lets them report `health`. Returns the deadline

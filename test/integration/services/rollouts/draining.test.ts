@@ -2,11 +2,11 @@
  * Rollouts beside instances that take long to stop, as a queue worker does during a long job. While
  * `holdsStops` is set, no stopped instance ends.
  */
-import { waitForRollout } from '../../../../src/client/services/rollout.js';
-import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { firstIdOf, nodesOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import { waitForRollout } from '../../../../src/client/services/rollout.ts';
+import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { firstIdOf, nodesOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const release = (name: string, fields: ServiceDefinition = {}): ServiceDefinition => ({
   command: [name],

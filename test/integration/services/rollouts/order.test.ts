@@ -6,21 +6,21 @@
  * `settle` wait for a condition and for readiness. `checkAll` checks the state's invariants.
  */
 
-import { logIndex } from '../../../../raft/ids.js';
-import { waitForRollout } from '../../../../src/client/services/rollout.js';
-import { reconcile } from '../../../../src/cluster/salvage/reconcile.js';
-import { Records } from '../../../../src/cluster/salvage/records.js';
-import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { logIndex } from '../../../../raft/ids.ts';
+import { waitForRollout } from '../../../../src/client/services/rollout.ts';
+import { reconcile } from '../../../../src/cluster/salvage/reconcile.ts';
+import { Records } from '../../../../src/cluster/salvage/records.ts';
+import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 import {
   callerOf,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../../support/services/service-cluster.js';
-import { batch } from '../../../support/storage/builders.js';
+} from '../../../support/services/service-cluster.ts';
+import { batch } from '../../../support/storage/builders.ts';
 
 const params = { id: 'api' };
 const update = { minHealthyTime: 500, progressDeadline: 5000 };

@@ -10,16 +10,16 @@
  * cluster's invariants.
  */
 
-import { waitForRollout } from '../../../../src/client/services/rollout.js';
-import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
+import { waitForRollout } from '../../../../src/client/services/rollout.ts';
+import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../../support/services/service-cluster.js';
+} from '../../../support/services/service-cluster.ts';
 
 const params = { id: 'db' };
 const update = { minHealthyTime: 500, progressDeadline: 5000 };

@@ -8,15 +8,15 @@
  * which every tag points at the moment.
  */
 
-import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.js';
-import t from '../../../support/exact-tap.js';
+import type { ServiceDefinition, ServiceView } from '../../../../src/protocol/schemas/services.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   callerOf,
   firstIdOf,
   idsOf,
   nodesOf,
   ServiceCluster,
-} from '../../../support/services/service-cluster.js';
+} from '../../../support/services/service-cluster.ts';
 
 const CRASH = { command: ['crash'] };
 const release = (name: string) => ({ command: ['serve', name] });

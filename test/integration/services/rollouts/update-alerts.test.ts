@@ -1,8 +1,8 @@
 /** When a service that is being updated raises an alert for its missing instances. */
 
-import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { firstIdOf, ServiceCluster } from '../../../support/services/service-cluster.js';
+import type { ServiceDefinition } from '../../../../src/protocol/schemas/services.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { firstIdOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const UPDATE = { minHealthyTime: 500, healthyDeadline: '10s' };
 

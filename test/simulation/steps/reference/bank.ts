@@ -1,4 +1,4 @@
-import { hashText } from '../../../support/simulated/random.js';
+import { hashText } from '../../../support/simulated/random.ts';
 
 export class BankError extends Error {
   override name = 'BankError';

@@ -1,15 +1,15 @@
 import pLimit from 'p-limit';
-import { QuorateClient } from '../../../../src/client/index.js';
-import { isLongHistory } from '../../../../src/model/steps/history.js';
-import { sleep } from '../../../../src/shared/clock.js';
-import type { HandlerContext } from '../../../../src/worker/index.js';
-import { SimFailure } from '../../../support/simulated/failure.js';
-import type { Process } from '../../../support/simulated/scheduler.js';
-import { Scenario } from '../../story.js';
-import { Bank, BankError } from './bank.js';
-import { interpret, type Job } from './interpret.js';
-import { type Program, RETRY } from './programs.js';
-import type { Result } from './reference.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { isLongHistory } from '../../../../src/model/steps/history.ts';
+import { sleep } from '../../../../src/shared/clock.ts';
+import type { HandlerContext } from '../../../../src/worker/index.ts';
+import { SimFailure } from '../../../support/simulated/failure.ts';
+import type { Process } from '../../../support/simulated/scheduler.ts';
+import { Scenario } from '../../story.ts';
+import { Bank, BankError } from './bank.ts';
+import { interpret, type Job } from './interpret.ts';
+import { type Program, RETRY } from './programs.ts';
+import type { Result } from './reference.ts';
 
 /** A `silent` worker is lost by its lease, and then continues with its stale attempts. */
 export const FAULTS = ['crash', 'failover', 'silent', 'deploy', 'cancel'] as const;

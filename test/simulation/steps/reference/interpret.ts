@@ -1,8 +1,8 @@
 import { inspect } from 'node:util';
 import pLimit from 'p-limit';
-import { hashText } from '../../../support/simulated/random.js';
-import { type Bank, BankError } from './bank.js';
-import type { Program, Statement, StepStatement } from './programs.js';
+import { hashText } from '../../../support/simulated/random.ts';
+import { type Bank, BankError } from './bank.ts';
+import type { Program, Statement, StepStatement } from './programs.ts';
 
 /** The input of a task. Its `path` names it among its ancestors, and is the same on both machines. */
 export interface Job {

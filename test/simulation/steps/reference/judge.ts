@@ -1,9 +1,9 @@
 import { isDeepStrictEqual } from 'node:util';
-import { fail } from '../../../support/simulated/failure.js';
-import type { Transfer } from './bank.js';
-import { CHAT, type Trial } from './cluster.js';
-import type { Program } from './programs.js';
-import { Reference } from './reference.js';
+import { fail } from '../../../support/simulated/failure.ts';
+import type { Transfer } from './bank.ts';
+import { CHAT, type Trial } from './cluster.ts';
+import type { Program } from './programs.ts';
+import { Reference } from './reference.ts';
 
 const CANCELLED = 'error cancelled';
 const INTERRUPTED = 'error stepInterrupted';

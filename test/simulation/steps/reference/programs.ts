@@ -1,7 +1,7 @@
 /** Generates random handlers as data, which run both on the cluster and on the reference. */
 
-import type { SimRandom } from '../../../support/simulated/random.js';
-import type { Behaviour } from './bank.js';
+import type { SimRandom } from '../../../support/simulated/random.ts';
+import type { Behaviour } from './bank.ts';
 
 /** The policy of every task, and so of each step without its own. */
 export const RETRY = { maxAttempts: 3, backoff: { delay: 20 } } as const;

@@ -4,10 +4,10 @@
  * imports nothing from src/.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { fail } from '../../../support/simulated/failure.js';
-import { Bank, type BankError } from './bank.js';
-import { interpret, type Job, type Machine } from './interpret.js';
-import { RETRY } from './programs.js';
+import { fail } from '../../../support/simulated/failure.ts';
+import { Bank, type BankError } from './bank.ts';
+import { interpret, type Job, type Machine } from './interpret.ts';
+import { RETRY } from './programs.ts';
 
 /**
  * The choices that such a machine leaves to timing, for the task with this path: which open call

@@ -1,9 +1,9 @@
 /** `quorate logs --tail`. In a chunk, `skipped` counts the bytes that are missing before it. */
-import { tail } from '../../../../src/cli/commands/logs.js';
-import type { Client } from '../../../../src/client/client.js';
-import type { LogOptions } from '../../../../src/client/tasks/logs.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+import { tail } from '../../../../src/cli/commands/logs.ts';
+import type { Client } from '../../../../src/client/client.ts';
+import type { LogOptions } from '../../../../src/client/tasks/logs.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 /** Returns the text of each chunk that `--tail` prints, for a log that consists of these chunks. */
 async function readTail(lines: number, texts: readonly string[]): Promise<string[]> {

@@ -2,9 +2,9 @@
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { configuration } from '../../../../src/cli/commands/prometheus.js';
-import t from '../../../support/exact-tap.js';
-import { promtool, RULES } from '../../../support/metric-rules.js';
+import { configuration } from '../../../../src/cli/commands/prometheus.ts';
+import t from '../../../support/exact-tap.ts';
+import { promtool, RULES } from '../../../support/metric-rules.ts';
 
 t.test(
   'Prometheus accepts the configuration, asks every manager for targets, and sends its token to managers only',

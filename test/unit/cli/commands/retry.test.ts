@@ -1,7 +1,7 @@
 /** `quorate retry --dry-run` asks the leader which of the matching tasks a retry would leave out. */
-import { command, RETRY } from '../../../../src/cli/commands/retry.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
+import { command, RETRY } from '../../../../src/cli/commands/retry.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** Previews a retry on a client that fails with this code. */
 async function previewRefused(code: QuorateError['code']) {

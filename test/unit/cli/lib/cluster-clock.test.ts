@@ -3,10 +3,10 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { updateClusterClock } from '../../../../src/cli/lib/cluster-clock.js';
-import { program } from '../../../../src/cli/program.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
+import { updateClusterClock } from '../../../../src/cli/lib/cluster-clock.ts';
+import { program } from '../../../../src/cli/program.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;

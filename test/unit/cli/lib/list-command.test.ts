@@ -1,7 +1,7 @@
 /** Commands that list things also accept the subcommands `ls`, `list` and `show`. */
-import { COMMANDS, loadCommand } from '../../../../src/cli/commands.js';
-import { ListCommand } from '../../../../src/cli/lib/list-command.js';
-import t from '../../../support/exact-tap.js';
+import { COMMANDS, loadCommand } from '../../../../src/cli/commands.ts';
+import { ListCommand } from '../../../../src/cli/lib/list-command.ts';
+import t from '../../../support/exact-tap.ts';
 
 t.test('every command that says it lists has ls', async (t) => {
   for (const entry of COMMANDS) {

@@ -3,8 +3,8 @@
  * also uses the advertised addresses, if it can reach them and they are no less secure.
  */
 
-import { findOtherManagers } from '../../../../src/cli/lib/other-managers.js';
-import t from '../../../support/exact-tap.js';
+import { findOtherManagers } from '../../../../src/cli/lib/other-managers.ts';
+import t from '../../../support/exact-tap.ts';
 
 const ADVERTISED = ['http://10.0.0.1:7101', 'http://10.0.0.2:7101'];
 

@@ -1,11 +1,11 @@
-import { LogGaps } from '../../../../src/cli/lib/tasks/log-gaps.js';
-import { PrintedOutput } from '../../../../src/cli/lib/tasks/printed-output.js';
-import type { LogChunk } from '../../../../src/client/tasks/logs.js';
-import { NO_RESULT } from '../../../../src/model/task.js';
-import type { TaskView } from '../../../../src/protocol/schemas/tasks.js';
-import { AttemptOutput } from '../../../../src/worker/executors/output.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import t from '../../../support/exact-tap.js';
+import { LogGaps } from '../../../../src/cli/lib/tasks/log-gaps.ts';
+import { PrintedOutput } from '../../../../src/cli/lib/tasks/printed-output.ts';
+import type { LogChunk } from '../../../../src/client/tasks/logs.ts';
+import { NO_RESULT } from '../../../../src/model/task.ts';
+import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
+import { AttemptOutput } from '../../../../src/worker/executors/output.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import t from '../../../support/exact-tap.ts';
 
 const toTask = (output: AttemptOutput) =>
   ({

@@ -5,12 +5,12 @@ import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import { computeFingerprint } from '../../../../src/client/access/fetch-ca.js';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
-import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
-import { newToken } from '../../../../src/manager/keys/token.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import t from '../../../support/exact-tap.js';
+import { computeFingerprint } from '../../../../src/client/access/fetch-ca.ts';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
+import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.ts';
+import { newToken } from '../../../../src/manager/keys/token.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import t from '../../../support/exact-tap.ts';
 
 t.test(
   'only the CA that the token names is trusted, whatever else the first response contains',

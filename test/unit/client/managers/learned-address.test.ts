@@ -6,15 +6,15 @@
  * cluster.
  */
 
-import { QuorateClient } from '../../../../src/client/index.js';
-import { createAddressPolicy } from '../../../../src/client/managers/learned-address.js';
-import { parseResponse } from '../../../../src/client/transport/response.js';
-import type { Transport } from '../../../../src/protocol/transport.js';
-import { sleep } from '../../../../src/shared/clock.js';
-import { FakeCluster } from '../../../support/client/fake-cluster.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { seededRandom } from '../../../support/seeded-random.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { createAddressPolicy } from '../../../../src/client/managers/learned-address.ts';
+import { parseResponse } from '../../../../src/client/transport/response.ts';
+import type { Transport } from '../../../../src/protocol/transport.ts';
+import { sleep } from '../../../../src/shared/clock.ts';
+import { FakeCluster } from '../../../support/client/fake-cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 const PROXY_IDLE_MS = 3000;

@@ -1,8 +1,8 @@
-import { waitForRollout } from '../../../../src/client/services/rollout.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import { waitForRollout } from '../../../../src/client/services/rollout.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 t.test(
   'the wait for a rollout outlasts an outage, but ends when its client is closed',

@@ -1,11 +1,11 @@
 /** The submits of a group commit in the order of the calls. */
 
-import { QuorateClient, type QuorateClientOptions } from '../../../../src/client/index.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import { FakeCluster } from '../../../support/client/fake-cluster.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import { QuorateClient, type QuorateClientOptions } from '../../../../src/client/index.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import { FakeCluster } from '../../../support/client/fake-cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const run = { type: 'handler', name: 'work' } as const;
 

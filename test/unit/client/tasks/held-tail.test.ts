@@ -1,9 +1,9 @@
 /** What `logs` with `last` reports as `skipped`. */
-import { Followers } from '../../../../src/client/tasks/log-polls.js';
-import { type FetchLogPage, type LogOptions, readLog } from '../../../../src/client/tasks/logs.js';
-import type { LogPage } from '../../../../src/protocol/schemas/logs.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
+import { Followers } from '../../../../src/client/tasks/log-polls.ts';
+import { type FetchLogPage, type LogOptions, readLog } from '../../../../src/client/tasks/logs.ts';
+import type { LogPage } from '../../../../src/protocol/schemas/logs.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** The bytes between two offsets. By default the log continues after them. */
 const page = (from: number, to: number, more: Partial<LogPage> = {}): LogPage => ({

@@ -1,9 +1,9 @@
 /** The size of the pages that a reader of a log asks for. */
-import { Followers } from '../../../../src/client/tasks/log-polls.js';
-import { type FetchLogPage, readLog } from '../../../../src/client/tasks/logs.js';
-import { PAGE_BYTES } from '../../../../src/protocol/log-frames.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
+import { Followers } from '../../../../src/client/tasks/log-polls.ts';
+import { type FetchLogPage, readLog } from '../../../../src/client/tasks/logs.ts';
+import { PAGE_BYTES } from '../../../../src/protocol/log-frames.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** Reads one page at each speed, in bytes per millisecond. Returns the sizes of the pages in KiB. */
 async function readAtSpeeds(speeds: number[]): Promise<number[]> {

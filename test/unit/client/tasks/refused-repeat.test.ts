@@ -1,12 +1,12 @@
 /** What a caller learns if the response to a submit is lost, and the repeated submit is refused. */
 
-import { toRejectedResult } from '../../../../src/client/errors.js';
-import { QuorateClient, type QuorateError } from '../../../../src/client/index.js';
-import type { ErrorCode } from '../../../../src/protocol/errors.js';
-import { FakeCluster, type Interceptor, refusal } from '../../../support/client/fake-cluster.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { seededRandom } from '../../../support/seeded-random.js';
+import { toRejectedResult } from '../../../../src/client/errors.ts';
+import { QuorateClient, type QuorateError } from '../../../../src/client/index.ts';
+import type { ErrorCode } from '../../../../src/protocol/errors.ts';
+import { FakeCluster, type Interceptor, refusal } from '../../../support/client/fake-cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
 
 type Answer = ReturnType<Interceptor>;
 type Submit = (client: QuorateClient) => Promise<unknown>;

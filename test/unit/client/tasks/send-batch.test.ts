@@ -6,12 +6,12 @@
  * its answer is lost), or null to let it pass.
  */
 
-import { toRejectedResult } from '../../../../src/client/errors.js';
-import { QuorateClient, type QuorateError } from '../../../../src/client/index.js';
-import { FakeCluster, refusal } from '../../../support/client/fake-cluster.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { seededRandom } from '../../../support/seeded-random.js';
+import { toRejectedResult } from '../../../../src/client/errors.ts';
+import { QuorateClient, type QuorateError } from '../../../../src/client/index.ts';
+import { FakeCluster, refusal } from '../../../support/client/fake-cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
 
 /** Submits two tasks. Together they are too large, and each half finds the cluster overloaded. */
 function submitTwoTasks({ requestTimeout = 10_000, losesFirstResponse = false }) {

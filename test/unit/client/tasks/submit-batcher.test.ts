@@ -9,20 +9,20 @@
  */
 
 import { randomBytes } from 'node:crypto';
-import { QuorateClient, QuorateError } from '../../../../src/client/index.js';
-import { Managers } from '../../../../src/client/managers/find-leader.js';
-import { estimateBytes, withPayload } from '../../../../src/client/tasks/payloads.js';
-import { SubmitBatcher } from '../../../../src/client/tasks/submit-batcher.js';
-import type { EncodedPayload } from '../../../../src/model/tasks/payload.js';
-import { problem } from '../../../../src/protocol/errors.js';
-import { RETRYABLE_CODES } from '../../../../src/protocol/repeats.js';
-import type { SubmitResult, TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import { decodeValue } from '../../../../src/shared/payload.js';
-import { FakeCluster, INVALID_PRIORITY, refusal } from '../../../support/client/fake-cluster.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { seededRandom } from '../../../support/seeded-random.js';
-import { run, setUp, track } from '../helpers.js';
+import { QuorateClient, QuorateError } from '../../../../src/client/index.ts';
+import { Managers } from '../../../../src/client/managers/find-leader.ts';
+import { estimateBytes, withPayload } from '../../../../src/client/tasks/payloads.ts';
+import { SubmitBatcher } from '../../../../src/client/tasks/submit-batcher.ts';
+import type { EncodedPayload } from '../../../../src/model/tasks/payload.ts';
+import { problem } from '../../../../src/protocol/errors.ts';
+import { RETRYABLE_CODES } from '../../../../src/protocol/repeats.ts';
+import type { SubmitResult, TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import { decodeValue } from '../../../../src/shared/payload.ts';
+import { FakeCluster, INVALID_PRIORITY, refusal } from '../../../support/client/fake-cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
+import { run, setUp, track } from '../helpers.ts';
 
 t.test('an input is serialized at the call, and sent exactly', async (t) => {
   const input = { id: 2n ** 63n + 1n, tiny: Number.MIN_VALUE, text: '"5e-324 '.repeat(500) };

@@ -7,12 +7,12 @@
  * executed, but its answer is lost), or null to let it pass.
  */
 
-import { Client } from '../../../../src/client/client.js';
-import { WaitTimeoutError } from '../../../../src/client/index.js';
-import { FakeCluster } from '../../../support/client/fake-cluster.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { run, setUp, track } from '../helpers.js';
+import { Client } from '../../../../src/client/client.ts';
+import { WaitTimeoutError } from '../../../../src/client/index.ts';
+import { FakeCluster } from '../../../support/client/fake-cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { run, setUp, track } from '../helpers.ts';
 
 t.test('a lone run outlasts an outage, but not the replacement of its cluster', async (t) => {
   const { clock, cluster, client } = setUp();

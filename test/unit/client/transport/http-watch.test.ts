@@ -1,14 +1,14 @@
 /** How the HTTP transport reads a stream of JSON lines, from real servers on loopback. */
 
-import { RUN_OPTIONS } from '../../../../src/model/task.js';
-import { problem } from '../../../../src/protocol/errors.js';
-import { LineSplitter } from '../../../../src/protocol/ndjson.js';
-import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
-import t from '../../../support/exact-tap.js';
-import { freePort } from '../../../support/manager/process-helpers.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { waitUntil } from '../../../support/wait.js';
-import { listen, openTransport, PATIENCE_MS, sendJson } from '../http-helpers.js';
+import { RUN_OPTIONS } from '../../../../src/model/task.ts';
+import { problem } from '../../../../src/protocol/errors.ts';
+import { LineSplitter } from '../../../../src/protocol/ndjson.ts';
+import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.ts';
+import t from '../../../support/exact-tap.ts';
+import { freePort } from '../../../support/manager/process-helpers.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { waitUntil } from '../../../support/wait.ts';
+import { listen, openTransport, PATIENCE_MS, sendJson } from '../http-helpers.ts';
 
 t.setTimeout(300_000);
 

@@ -7,26 +7,26 @@
  * `takeChanges` returns the records that it would write.
  */
 
-import type { CodecError } from '../../../../src/cluster/codec/bytes.js';
-import { validateJson } from '../../../../src/cluster/codec/json.js';
+import type { CodecError } from '../../../../src/cluster/codec/bytes.ts';
+import { validateJson } from '../../../../src/cluster/codec/json.ts';
 import {
   decodeFinishedHeader,
   decodeMeta,
   decodePack,
   decodeTaskIds,
   encodeUnfinishedPack,
-} from '../../../../src/cluster/codec/records.js';
-import { decodeBatch, encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
-import type { SpecRequest } from '../../../../src/cluster/commands/tasks/spec.js';
-import { findTask, taskView } from '../../../../src/cluster/queries/views.js';
-import { takeChanges } from '../../../../src/cluster/state/dirty-set.js';
-import { NODES } from '../../../../src/cluster/state/entities.js';
-import { StateRestorer } from '../../../../src/cluster/state/restore.js';
-import type { Command, CommandBatch } from '../../../../src/model/command.js';
-import { epoch, nodeId, revision, session, taskId } from '../../../../src/model/ids.js';
-import type { FullTask, TaskStatus } from '../../../../src/model/task.js';
-import { type Attempt, type Json, NO_RESULT } from '../../../../src/model/task.js';
-import { specOf, withStatus } from '../../../../src/model/tasks/spec.js';
+} from '../../../../src/cluster/codec/records.ts';
+import { decodeBatch, encodeBatch } from '../../../../src/cluster/commands/command-batch.ts';
+import type { SpecRequest } from '../../../../src/cluster/commands/tasks/spec.ts';
+import { findTask, taskView } from '../../../../src/cluster/queries/views.ts';
+import { takeChanges } from '../../../../src/cluster/state/dirty-set.ts';
+import { NODES } from '../../../../src/cluster/state/entities.ts';
+import { StateRestorer } from '../../../../src/cluster/state/restore.ts';
+import type { Command, CommandBatch } from '../../../../src/model/command.ts';
+import { epoch, nodeId, revision, session, taskId } from '../../../../src/model/ids.ts';
+import type { FullTask, TaskStatus } from '../../../../src/model/task.ts';
+import { type Attempt, type Json, NO_RESULT } from '../../../../src/model/task.ts';
+import { specOf, withStatus } from '../../../../src/model/tasks/spec.ts';
 import {
   bare,
   handler,
@@ -34,8 +34,8 @@ import {
   readInline,
   register,
   submit,
-} from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 const TAB = 9;
 const NEWLINE = 10;

@@ -5,12 +5,12 @@ import {
   nextVersionCommand,
   resetGatedFields,
   type VersionReport,
-} from '../../../../src/cluster/commands/cluster-version.js';
-import { NODE_SPEC } from '../../../../src/model/node.js';
-import { OLDEST_DATA_VERSION, VERSIONS, type Versions } from '../../../../src/model/versions.js';
-import { packageVersion } from '../../../../src/shared/package.js';
-import { Cluster } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/cluster/commands/cluster-version.ts';
+import { NODE_SPEC } from '../../../../src/model/node.ts';
+import { OLDEST_DATA_VERSION, VERSIONS, type Versions } from '../../../../src/model/versions.ts';
+import { packageVersion } from '../../../../src/shared/package.ts';
+import { Cluster } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** An imaginary release, in which `logRetention` and `metrics` need cluster version 10. */
 const NEXT: Versions = {

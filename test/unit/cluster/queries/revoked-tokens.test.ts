@@ -2,10 +2,10 @@
  * What `revokeToken` lists. The token `thief` deploys the application `shop`
  * (support/deployments/shop.ts).
  */
-import type { Manifest } from '../../../../src/protocol/schemas/services.js';
-import { DATA, release, runs, SHOP, Shop, scheduled } from '../../../support/deployments/shop.js';
-import t from '../../../support/exact-tap.js';
-import { createToken, type Holder, program, revoke } from '../../../support/manager/two-teams.js';
+import type { Manifest } from '../../../../src/protocol/schemas/services.ts';
+import { DATA, release, runs, SHOP, Shop, scheduled } from '../../../support/deployments/shop.ts';
+import t from '../../../support/exact-tap.ts';
+import { createToken, type Holder, program, revoke } from '../../../support/manager/two-teams.ts';
 
 async function open(...files: Manifest[]) {
   const shop = await Shop.open(...files);

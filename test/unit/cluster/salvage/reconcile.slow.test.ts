@@ -6,24 +6,24 @@
  * calls.
  */
 import assert from 'node:assert/strict';
-import { payloadKey, rangeOf } from '../../../../src/cluster/codec/records.js';
-import { applyBatch } from '../../../../src/cluster/commands/apply.js';
-import { EventTail } from '../../../../src/cluster/queries/events.js';
-import { findTask } from '../../../../src/cluster/queries/views.js';
-import { reconcile } from '../../../../src/cluster/salvage/reconcile.js';
-import { Records } from '../../../../src/cluster/salvage/records.js';
-import { takeChanges } from '../../../../src/cluster/state/dirty-set.js';
-import { readLogical } from '../../../../src/cluster/state/entities.js';
-import { replay } from '../../../../src/manager/bootstrap/replay.js';
-import { toStoredState } from '../../../../src/manager/bootstrap/salvage-state.js';
-import { revision } from '../../../../src/model/ids.js';
-import type { JsonRoute } from '../../../../src/protocol/routes.js';
-import type { Storage } from '../../../../storage/storage.js';
-import { CALLS, Draw } from '../../../simulation/restarts/calls.js';
-import { Run } from '../../../simulation/restarts/run.js';
-import t from '../../../support/exact-tap.js';
-import { checkInvariants, checkPayloads } from '../../../support/invariants/state.js';
-import { batch, OPTIONS } from '../../../support/storage/builders.js';
+import { payloadKey, rangeOf } from '../../../../src/cluster/codec/records.ts';
+import { applyBatch } from '../../../../src/cluster/commands/apply.ts';
+import { EventTail } from '../../../../src/cluster/queries/events.ts';
+import { findTask } from '../../../../src/cluster/queries/views.ts';
+import { reconcile } from '../../../../src/cluster/salvage/reconcile.ts';
+import { Records } from '../../../../src/cluster/salvage/records.ts';
+import { takeChanges } from '../../../../src/cluster/state/dirty-set.ts';
+import { readLogical } from '../../../../src/cluster/state/entities.ts';
+import { replay } from '../../../../src/manager/bootstrap/replay.ts';
+import { toStoredState } from '../../../../src/manager/bootstrap/salvage-state.ts';
+import { revision } from '../../../../src/model/ids.ts';
+import type { JsonRoute } from '../../../../src/protocol/routes.ts';
+import type { Storage } from '../../../../storage/storage.ts';
+import { CALLS, Draw } from '../../../simulation/restarts/calls.ts';
+import { Run } from '../../../simulation/restarts/run.ts';
+import t from '../../../support/exact-tap.ts';
+import { checkInvariants, checkPayloads } from '../../../support/invariants/state.ts';
+import { batch, OPTIONS } from '../../../support/storage/builders.ts';
 
 t.setTimeout(0);
 

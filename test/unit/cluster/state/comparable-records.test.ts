@@ -5,31 +5,31 @@
  * tasks, f/ for finished ones, and h/ or hp/ for events.
  */
 
-import * as codec from '../../../../src/cluster/codec/records.js';
-import { COMPARED_RANGES } from '../../../../src/cluster/state/comparable-records.js';
-import { RESTORE_RANGES } from '../../../../src/cluster/state/restore.js';
-import { closePack } from '../../../../src/cluster/state/tasks/finished.js';
-import { DigestBuilder } from '../../../../src/manager/replica/digest.js';
-import type { Command } from '../../../../src/model/command.js';
-import { revision, taskId } from '../../../../src/model/ids.js';
-import { NODE_SPEC } from '../../../../src/model/node.js';
-import { versionsOf } from '../../../../src/model/options/option.js';
-import { QUEUE_ROWS } from '../../../../src/model/options/queue.js';
-import { QUEUE_SETTINGS } from '../../../../src/model/queue.js';
-import { NEW_SCHEDULE } from '../../../../src/model/schedule.js';
-import { DEFAULT_SETTINGS } from '../../../../src/model/settings.js';
+import * as codec from '../../../../src/cluster/codec/records.ts';
+import { COMPARED_RANGES } from '../../../../src/cluster/state/comparable-records.ts';
+import { RESTORE_RANGES } from '../../../../src/cluster/state/restore.ts';
+import { closePack } from '../../../../src/cluster/state/tasks/finished.ts';
+import { DigestBuilder } from '../../../../src/manager/replica/digest.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { revision, taskId } from '../../../../src/model/ids.ts';
+import { NODE_SPEC } from '../../../../src/model/node.ts';
+import { versionsOf } from '../../../../src/model/options/option.ts';
+import { QUEUE_ROWS } from '../../../../src/model/options/queue.ts';
+import { QUEUE_SETTINGS } from '../../../../src/model/queue.ts';
+import { NEW_SCHEDULE } from '../../../../src/model/schedule.ts';
+import { DEFAULT_SETTINGS } from '../../../../src/model/settings.ts';
 import {
   type FullTask,
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
   STORED_OPTIONS,
-} from '../../../../src/model/task.js';
-import { createTask, withOptions, withStatus } from '../../../../src/model/tasks/spec.js';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
-import { BLANK_SPEC, Replica, submit } from '../../../support/cluster/replicas.js';
-import { setQueue } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/model/task.ts';
+import { createTask, withOptions, withStatus } from '../../../../src/model/tasks/spec.ts';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
+import { BLANK_SPEC, Replica, submit } from '../../../support/cluster/replicas.ts';
+import { setQueue } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 type Records = Iterable<readonly [string, Uint8Array]>;
 

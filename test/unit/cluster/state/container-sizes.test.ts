@@ -6,9 +6,9 @@
  * multiple of its present size.
  */
 
-import { stateBytes } from '../../../../src/cluster/state/usage.js';
-import { RELEASE_MARK } from '../../../../src/model/worker-features.js';
-import { bare, submit } from '../../../support/cluster/replicas.js';
+import { stateBytes } from '../../../../src/cluster/state/usage.ts';
+import { RELEASE_MARK } from '../../../../src/model/worker-features.ts';
+import { bare, submit } from '../../../support/cluster/replicas.ts';
 import {
   add,
   array,
@@ -26,9 +26,9 @@ import {
   times,
   trigger,
   workflow,
-} from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { checkInvariants } from '../../../support/invariants/state.js';
+} from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { checkInvariants } from '../../../support/invariants/state.ts';
 
 const container = (options: object = {}): Options => ({
   run: { type: 'container', image: 'x', ...options },

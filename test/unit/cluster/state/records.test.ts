@@ -12,34 +12,34 @@ import {
   decodePack,
   finishedKey,
   packKey,
-} from '../../../../src/cluster/codec/records.js';
-import { applyBatch } from '../../../../src/cluster/commands/apply.js';
-import type { SpecRequest } from '../../../../src/cluster/commands/tasks/spec.js';
-import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.js';
+} from '../../../../src/cluster/codec/records.ts';
+import { applyBatch } from '../../../../src/cluster/commands/apply.ts';
+import type { SpecRequest } from '../../../../src/cluster/commands/tasks/spec.ts';
+import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.ts';
 import {
   ANY_TASK,
   listFromIndex,
   type TaskQuery,
-} from '../../../../src/cluster/queries/tasks/list.js';
+} from '../../../../src/cluster/queries/tasks/list.ts';
 import {
   findTask,
   nodeView,
   taskView,
   toAssignment,
-} from '../../../../src/cluster/queries/views.js';
-import { dirtyCount, markDurable, takeChanges } from '../../../../src/cluster/state/dirty-set.js';
-import type { createState } from '../../../../src/cluster/state/state.js';
-import { closePack } from '../../../../src/cluster/state/tasks/finished.js';
-import { FinishedIndex } from '../../../../src/cluster/state/tasks/finished-index.js';
-import { handlerHash, toShortHash } from '../../../../src/cluster/state/tasks/pack-header.js';
-import { hashString } from '../../../../src/cluster/state/util/id-hash.js';
-import { EVERYTHING } from '../../../../src/model/access/scope.js';
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId, revision, session, taskId } from '../../../../src/model/ids.js';
-import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../../src/model/task.js';
-import type { NodeView as ProtocolNodeView } from '../../../../src/protocol/schemas/nodes.js';
-import type { TaskView as ProtocolTaskView } from '../../../../src/protocol/schemas/tasks.js';
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
+} from '../../../../src/cluster/queries/views.ts';
+import { dirtyCount, markDurable, takeChanges } from '../../../../src/cluster/state/dirty-set.ts';
+import type { createState } from '../../../../src/cluster/state/state.ts';
+import { closePack } from '../../../../src/cluster/state/tasks/finished.ts';
+import { FinishedIndex } from '../../../../src/cluster/state/tasks/finished-index.ts';
+import { handlerHash, toShortHash } from '../../../../src/cluster/state/tasks/pack-header.ts';
+import { hashString } from '../../../../src/cluster/state/util/id-hash.ts';
+import { EVERYTHING } from '../../../../src/model/access/scope.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId, revision, session, taskId } from '../../../../src/model/ids.ts';
+import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../../src/model/task.ts';
+import type { NodeView as ProtocolNodeView } from '../../../../src/protocol/schemas/nodes.ts';
+import type { TaskView as ProtocolTaskView } from '../../../../src/protocol/schemas/tasks.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
 import {
   bare,
   Cluster,
@@ -47,8 +47,8 @@ import {
   readInline,
   register,
   submit,
-} from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 /**
  * Starts a write and returns its keys, with a minus before each deletion. Leaves out the event log,

@@ -6,18 +6,18 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import { stateBytes } from '../../../../src/cluster/state/usage.js';
-import { taskRetentionController } from '../../../../src/manager/leadership/controllers/retention.js';
-import { nodeId, scheduleId, taskId } from '../../../../src/model/ids.js';
-import { withOptions } from '../../../../src/model/tasks/spec.js';
+import { stateBytes } from '../../../../src/cluster/state/usage.ts';
+import { taskRetentionController } from '../../../../src/manager/leadership/controllers/retention.ts';
+import { nodeId, scheduleId, taskId } from '../../../../src/model/ids.ts';
+import { withOptions } from '../../../../src/model/tasks/spec.ts';
 import {
   BLANK_SPEC,
   Cluster,
   handler,
   register,
   submit,
-} from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** Sets the limit of the state so that exactly `bytes` are free. */
 const leaveSpace = (cluster: Cluster, bytes: number) =>

@@ -7,12 +7,12 @@
  * `unreached`. `facts` overrides what is found on a machine. The `check` functions return their
  * refusals. A drill restores a copy beside the real cluster.
  */
-import { clusterDigest } from '../../../../src/client/access/fetch-ca.js';
+import { clusterDigest } from '../../../../src/client/access/fetch-ca.ts';
 import {
   describeRestore,
   hasOldAddress,
   type Outcome,
-} from '../../../../src/installer/backups/outcome.js';
+} from '../../../../src/installer/backups/outcome.ts';
 import {
   checkContinuation,
   checkOldManagers,
@@ -21,13 +21,13 @@ import {
   listSignsOfLife,
   type OldManager,
   planRestore,
-} from '../../../../src/installer/backups/plan.js';
-import { parseClusterFile } from '../../../../src/installer/cluster-file.js';
-import { type CurrentStore, planStore } from '../../../../src/installer/plan/backup-store.js';
-import type { RestoreRecord } from '../../../../src/installer/plan/facts.js';
-import { DEFAULT_RETENTION } from '../../../../src/model/backups/store.js';
-import t from '../../../support/exact-tap.js';
-import { formatStep, leaderless, toSituation } from '../../../support/installer/cluster-story.js';
+} from '../../../../src/installer/backups/plan.ts';
+import { parseClusterFile } from '../../../../src/installer/cluster-file.ts';
+import { type CurrentStore, planStore } from '../../../../src/installer/plan/backup-store.ts';
+import type { RestoreRecord } from '../../../../src/installer/plan/facts.ts';
+import { DEFAULT_RETENTION } from '../../../../src/model/backups/store.ts';
+import t from '../../../support/exact-tap.ts';
+import { formatStep, leaderless, toSituation } from '../../../support/installer/cluster-story.ts';
 
 /** The note that a restore leaves on the machines. The founder gets the backup. */
 const RECORD: RestoreRecord = {

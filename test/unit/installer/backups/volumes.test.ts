@@ -1,10 +1,10 @@
 /** Which volumes `cluster apply --restore` leaves to the user. e2e/backups has the real restores. */
 
-import { LostVolumes } from '../../../../src/installer/backups/volumes.js';
-import type { Machine } from '../../../../src/installer/cluster-file.js';
-import type { RestoreRecord } from '../../../../src/installer/plan/facts.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
+import { LostVolumes } from '../../../../src/installer/backups/volumes.ts';
+import type { Machine } from '../../../../src/installer/cluster-file.ts';
+import type { RestoreRecord } from '../../../../src/installer/plan/facts.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
 
 interface Situation {
   /** Each node has one volume, such as `of-a1`. The file has a1, and the new machines b1 and b2. */

@@ -9,15 +9,15 @@
  * `confirm` finishes an interrupted step.
  */
 
-import { checkReplacedDisks } from '../../../../src/installer/machines/disks.js';
-import { planProbes } from '../../../../src/installer/machines/ports.js';
+import { checkReplacedDisks } from '../../../../src/installer/machines/disks.ts';
+import { planProbes } from '../../../../src/installer/machines/ports.ts';
 import {
   describeInterruptions,
   type RunningTask,
-} from '../../../../src/installer/plan/describe.js';
-import type { LedCluster, MachineFacts, Reached } from '../../../../src/installer/plan/facts.js';
-import { makePlan } from '../../../../src/installer/plan/make-plan.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/installer/plan/describe.ts';
+import type { LedCluster, MachineFacts, Reached } from '../../../../src/installer/plan/facts.ts';
+import { makePlan } from '../../../../src/installer/plan/make-plan.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   EMPTY,
   formatStep,
@@ -28,8 +28,8 @@ import {
   type Story,
   toSituation,
   unit,
-} from '../../../support/installer/cluster-story.js';
-import { containing } from '../../../support/pattern.js';
+} from '../../../support/installer/cluster-story.ts';
+import { containing } from '../../../support/pattern.ts';
 
 /** The plan with its steps as text. Uploads and checks are left out, unless `allSteps`. */
 function plan(story: Story, { allSteps = false } = {}) {

@@ -3,13 +3,13 @@
  * `WORKER.START.BOOT` plays a restart of the worker.
  */
 
-import { computeNodeCrashAlerts } from '../../../../src/manager/alerts/nodes.js';
-import { EVERYTHING } from '../../../../src/model/access/scope.js';
-import { nodeId } from '../../../../src/model/ids.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import { Cluster } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { computeNodeCrashAlerts } from '../../../../src/manager/alerts/nodes.ts';
+import { EVERYTHING } from '../../../../src/model/access/scope.ts';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import { Cluster } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const MINUTE_MS = 60_000;
 

@@ -4,11 +4,11 @@
  * A queue is stalled if tasks wait while those that run show no progress for 30 minutes, or for
  * three times the queue's usual duration if that is longer.
  */
-import type { HandlerContext } from '../../../../src/index.js';
-import { toAlertSamples } from '../../../../src/manager/metrics/alerts.js';
-import { createAlert } from '../../../../src/model/alert.js';
-import { createTestCluster, type TestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import type { HandlerContext } from '../../../../src/index.ts';
+import { toAlertSamples } from '../../../../src/manager/metrics/alerts.ts';
+import { createAlert } from '../../../../src/model/alert.ts';
+import { createTestCluster, type TestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 type Work = (cluster: TestCluster, context: HandlerContext, input: string) => Promise<unknown>;
 

@@ -1,8 +1,8 @@
 /** Every duration in a request takes a string or milliseconds. Uses virtual time. */
 
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { containing } from '../../../support/pattern.js';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { containing } from '../../../support/pattern.ts';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 

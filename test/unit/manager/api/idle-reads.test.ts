@@ -3,9 +3,9 @@
  * time.
  */
 
-import type { routes } from '../../../../src/protocol/routes.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
+import type { routes } from '../../../../src/protocol/routes.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
 
 type ReadRoute = {
   [Name in keyof typeof routes]: (typeof routes)[Name]['method'] extends 'GET' ? Name : never;

@@ -1,17 +1,17 @@
 /** Calls within a process pass the same checks as those over HTTP. */
 
-import { LocalTransport } from '../../../../src/client/transport/local.js';
-import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
-import type { CallContext } from '../../../../src/manager/api/api.js';
-import { BodyBudget, MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.js';
-import { Replies } from '../../../../src/manager/api/http/replies.js';
-import { LocalServer } from '../../../../src/manager/api/local.js';
-import { BURST_MS } from '../../../../src/manager/overload/work-lane.js';
-import { WorkQueue } from '../../../../src/manager/overload/work-queue.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { VirtualClock } from '../../../../src/testing/virtual-clock.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { LocalTransport } from '../../../../src/client/transport/local.ts';
+import type { Authorizer } from '../../../../src/manager/api/access/authorizer.ts';
+import type { CallContext } from '../../../../src/manager/api/api.ts';
+import { BodyBudget, MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.ts';
+import { Replies } from '../../../../src/manager/api/http/replies.ts';
+import { LocalServer } from '../../../../src/manager/api/local.ts';
+import { BURST_MS } from '../../../../src/manager/overload/work-lane.ts';
+import { WorkQueue } from '../../../../src/manager/overload/work-queue.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { VirtualClock } from '../../../../src/testing/virtual-clock.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const MAX_BODY_BYTES = 20_000;
 const TIMEOUT_MS = 60_000;

@@ -14,36 +14,36 @@ import {
   type Flag,
   listFlags,
   parseFlags,
-} from '../../../../src/cli/lib/flags/from-options.js';
-import { addTaskOptions, buildTaskRequest } from '../../../../src/cli/lib/tasks/flags.js';
-import { formatTaskDetail } from '../../../../src/cli/lib/text/describe.js';
-import { findGatedOption } from '../../../../src/cluster/commands/cluster-version.js';
-import { findTask, toAssignment } from '../../../../src/cluster/queries/views.js';
-import { parseService, toDefinition } from '../../../../src/manager/services/definition.js';
-import { parseOptions, timeMs } from '../../../../src/manager/tasks/options.js';
-import { taskId } from '../../../../src/model/ids.js';
+} from '../../../../src/cli/lib/flags/from-options.ts';
+import { addTaskOptions, buildTaskRequest } from '../../../../src/cli/lib/tasks/flags.ts';
+import { formatTaskDetail } from '../../../../src/cli/lib/text/describe.ts';
+import { findGatedOption } from '../../../../src/cluster/commands/cluster-version.ts';
+import { findTask, toAssignment } from '../../../../src/cluster/queries/views.ts';
+import { parseService, toDefinition } from '../../../../src/manager/services/definition.ts';
+import { parseOptions, timeMs } from '../../../../src/manager/tasks/options.ts';
+import { taskId } from '../../../../src/model/ids.ts';
 import {
   option,
   type Rows,
   type Syntax,
   versionsOf,
-} from '../../../../src/model/options/option.js';
-import { QUEUE_ROWS } from '../../../../src/model/options/queue.js';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../src/model/options/run.js';
-import { SCHEDULE_ROWS } from '../../../../src/model/options/schedule.js';
-import { SERVICE_ROWS } from '../../../../src/model/options/service.js';
-import { REQUEST_ROWS } from '../../../../src/model/options/task.js';
-import { duration, list, map, object } from '../../../../src/model/options/types.js';
-import type { FullTask } from '../../../../src/model/task.js';
-import { QueueOptionsSchema, QueueViewSchema } from '../../../../src/protocol/schemas/queues.js';
-import { ScheduleBodySchema } from '../../../../src/protocol/schemas/schedules.js';
+} from '../../../../src/model/options/option.ts';
+import { QUEUE_ROWS } from '../../../../src/model/options/queue.ts';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../src/model/options/run.ts';
+import { SCHEDULE_ROWS } from '../../../../src/model/options/schedule.ts';
+import { SERVICE_ROWS } from '../../../../src/model/options/service.ts';
+import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
+import { duration, list, map, object } from '../../../../src/model/options/types.ts';
+import type { FullTask } from '../../../../src/model/task.ts';
+import { QueueOptionsSchema, QueueViewSchema } from '../../../../src/protocol/schemas/queues.ts';
+import { ScheduleBodySchema } from '../../../../src/protocol/schemas/schedules.ts';
 import {
   type ServiceDefinition,
   ServiceDefinitionSchema,
-} from '../../../../src/protocol/schemas/services.js';
-import { TaskRequestSchema, TaskViewSchema } from '../../../../src/protocol/schemas/tasks.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+} from '../../../../src/protocol/schemas/services.ts';
+import { TaskRequestSchema, TaskViewSchema } from '../../../../src/protocol/schemas/tasks.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 /**
  * One value in three forms: as typed after a flag (null for a switch), as sent in a request, and as

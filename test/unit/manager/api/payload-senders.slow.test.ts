@@ -8,15 +8,15 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { get } from 'node:http';
 import { brotliCompressSync, crc32 } from 'node:zlib';
-import { QuorateClient } from '../../../../src/client/index.js';
-import type { EncodedPayload, SerializedValue } from '../../../../src/model/tasks/payload.js';
-import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.js';
-import { encodeValue } from '../../../../src/shared/payload.js';
-import { defineHandlers, Worker } from '../../../../src/worker/index.js';
-import { cli } from '../../../support/e2e/cluster.js';
-import t from '../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';
-import { waitUntil } from '../../../support/wait.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import type { EncodedPayload, SerializedValue } from '../../../../src/model/tasks/payload.ts';
+import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.ts';
+import { encodeValue } from '../../../../src/shared/payload.ts';
+import { defineHandlers, Worker } from '../../../../src/worker/index.ts';
+import { cli } from '../../../support/e2e/cluster.ts';
+import t from '../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 t.setTimeout(120_000);
 

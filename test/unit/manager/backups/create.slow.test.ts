@@ -5,24 +5,24 @@ import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { UNKNOWN_CLUSTER } from '../../../../raft/membership.js';
-import { streamBackup } from '../../../../src/client/transport/http-call.js';
-import { ChecksumVerifier } from '../../../../src/manager/backups/checksum.js';
+import { UNKNOWN_CLUSTER } from '../../../../raft/membership.ts';
+import { streamBackup } from '../../../../src/client/transport/http-call.ts';
+import { ChecksumVerifier } from '../../../../src/manager/backups/checksum.ts';
 import {
   createBackup,
   MIN_BYTES_PER_PERIOD,
   PROGRESS_PERIOD_MS,
-} from '../../../../src/manager/backups/create.js';
-import { openBackup, packBackup, saveBackup } from '../../../../src/manager/backups/file.js';
-import { BACKUP_FORMAT, type BackupHeader } from '../../../../src/manager/backups/header.js';
-import { scheduleBackups } from '../../../../src/manager/backups/schedule.js';
-import type { Replica } from '../../../../src/manager/replica/replica.js';
-import { ChunkReader } from '../../../../storage/snapshots.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { InProcessCluster, tasks } from '../../../support/manager/in-process-cluster.js';
-import { memoryLogger } from '../../../support/manager/process-helpers.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../../src/manager/backups/create.ts';
+import { openBackup, packBackup, saveBackup } from '../../../../src/manager/backups/file.ts';
+import { BACKUP_FORMAT, type BackupHeader } from '../../../../src/manager/backups/header.ts';
+import { scheduleBackups } from '../../../../src/manager/backups/schedule.ts';
+import type { Replica } from '../../../../src/manager/replica/replica.ts';
+import { ChunkReader } from '../../../../storage/snapshots.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { InProcessCluster, tasks } from '../../../support/manager/in-process-cluster.ts';
+import { memoryLogger } from '../../../support/manager/process-helpers.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 const HEADER: BackupHeader = {
   format: BACKUP_FORMAT,

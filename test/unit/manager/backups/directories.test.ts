@@ -1,14 +1,14 @@
 /** The backups that three managers write to the directories in their `--backup-to`. */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { UNKNOWN_CLUSTER } from '../../../../raft/membership.js';
-import { scheduleBackups } from '../../../../src/manager/backups/schedule.js';
-import type { Replica } from '../../../../src/manager/replica/replica.js';
-import t from '../../../support/exact-tap.js';
-import { memoryLogger } from '../../../support/manager/process-helpers.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { remove, temporary } from '../../../support/processes.js';
-import { waitUntil } from '../../../support/wait.js';
+import { UNKNOWN_CLUSTER } from '../../../../raft/membership.ts';
+import { scheduleBackups } from '../../../../src/manager/backups/schedule.ts';
+import type { Replica } from '../../../../src/manager/replica/replica.ts';
+import t from '../../../support/exact-tap.ts';
+import { memoryLogger } from '../../../support/manager/process-helpers.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { remove, temporary } from '../../../support/processes.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 const META = { index: 7, term: 2, configuration: UNKNOWN_CLUSTER };
 const LEADER_ID = 3;

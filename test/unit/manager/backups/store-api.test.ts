@@ -1,8 +1,8 @@
 /** The store's routes and alerts, in virtual time. These managers never upload anything. */
-import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
-import { STORE, toStoredBackup } from '../../../support/backups/examples.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.ts';
+import { STORE, toStoredBackup } from '../../../support/backups/examples.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const body = {
   to: STORE.to,

@@ -12,11 +12,11 @@ import {
   decideBootstrap,
   type LocalState,
   type PeerState,
-} from '../../../../src/manager/bootstrap/decide.js';
-import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.js';
-import type { Transport } from '../../../../src/protocol/transport.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/bootstrap/decide.ts';
+import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.ts';
+import type { Transport } from '../../../../src/protocol/transport.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import t from '../../../support/exact-tap.ts';
 
 const NAMES = ['m1', 'm2', 'm3'];
 /** A peer that belongs to no cluster, and may have agreed on a bootstrapper. */

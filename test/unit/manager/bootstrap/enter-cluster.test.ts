@@ -1,10 +1,10 @@
 /** A manager with a blank disk must close its transport, however its wait for a cluster ends. */
 import { once } from 'node:events';
 import { createServer } from 'node:net';
-import { HttpTransport } from '../../../../src/client/transport/transport.js';
-import { formatToken, SECRET_LENGTH } from '../../../../src/protocol/token.js';
-import t from '../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';
+import { HttpTransport } from '../../../../src/client/transport/transport.ts';
+import { formatToken, SECRET_LENGTH } from '../../../../src/protocol/token.ts';
+import t from '../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
 
 const TOKEN = formatToken({
   role: 'manager',

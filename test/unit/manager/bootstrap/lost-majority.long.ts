@@ -2,8 +2,8 @@
  * Many rounds of the scenario in lost-majority.ts, which also has the assertions: two of three
  * managers lose their disks, and the cluster is recovered from the third.
  */
-import t from '../../../support/exact-tap.js';
-import { lostMajority } from './lost-majority.js';
+import t from '../../../support/exact-tap.ts';
+import { lostMajority } from './lost-majority.ts';
 
 t.setTimeout(1_800_000);
 

@@ -2,8 +2,8 @@
  * One round of the scenario in lost-majority.ts, which also has the assertions.
  * lost-majority.long.ts runs many rounds.
  */
-import t from '../../../support/exact-tap.js';
-import { lostMajority } from './lost-majority.js';
+import t from '../../../support/exact-tap.ts';
+import { lostMajority } from './lost-majority.ts';
 
 t.setTimeout(300_000);
 

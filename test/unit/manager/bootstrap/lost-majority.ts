@@ -4,17 +4,17 @@
  * ends by putting the two old disks back.
  */
 import { rename } from 'node:fs/promises';
-import { Recovery } from '../../../../src/manager/bootstrap/recover.js';
-import type { RunningManager } from '../../../../src/manager/manager.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import type { Test } from '../../../support/exact-tap.js';
+import { Recovery } from '../../../../src/manager/bootstrap/recover.ts';
+import type { RunningManager } from '../../../../src/manager/manager.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import type { Test } from '../../../support/exact-tap.ts';
 import {
   EMPTY_INPUT,
   InProcessCluster,
   startManager,
   tasks,
-} from '../../../support/manager/in-process-cluster.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../support/manager/in-process-cluster.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 const START_ORDERS = [
   [1, 2, 3],

@@ -9,25 +9,25 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { logIndex, serverId } from '../../../../raft/ids.js';
-import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
-import { createState } from '../../../../src/cluster/state/state.js';
-import { Recovery } from '../../../../src/manager/bootstrap/recover.js';
-import { readUnapplied, replay, replayLog } from '../../../../src/manager/bootstrap/replay.js';
-import { parseAddressBook } from '../../../../src/manager/membership/address-book.js';
-import { applyEntry } from '../../../../src/manager/replica/apply-entry.js';
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId, session, taskId } from '../../../../src/model/ids.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import { openLevelStorage } from '../../../../storage/level-storage.js';
-import { PeerStore } from '../../../../storage/peer-book.js';
-import type { Storage } from '../../../../storage/storage.js';
-import { StorageError } from '../../../../storage/storage.js';
-import { item, NEWEST_VERSION, register, submit } from '../../../support/cluster/replicas.js';
-import { cli, temporary } from '../../../support/e2e/cluster.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { founded } from '../../../support/manager/bootstrapped.js';
-import { batch, entry, hard } from '../../../support/storage/builders.js';
+import { logIndex, serverId } from '../../../../raft/ids.ts';
+import { encodeBatch } from '../../../../src/cluster/commands/command-batch.ts';
+import { createState } from '../../../../src/cluster/state/state.ts';
+import { Recovery } from '../../../../src/manager/bootstrap/recover.ts';
+import { readUnapplied, replay, replayLog } from '../../../../src/manager/bootstrap/replay.ts';
+import { parseAddressBook } from '../../../../src/manager/membership/address-book.ts';
+import { applyEntry } from '../../../../src/manager/replica/apply-entry.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId, session, taskId } from '../../../../src/model/ids.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import { openLevelStorage } from '../../../../storage/level-storage.ts';
+import { PeerStore } from '../../../../storage/peer-book.ts';
+import type { Storage } from '../../../../storage/storage.ts';
+import { StorageError } from '../../../../storage/storage.ts';
+import { item, NEWEST_VERSION, register, submit } from '../../../support/cluster/replicas.ts';
+import { cli, temporary } from '../../../support/e2e/cluster.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { founded } from '../../../support/manager/bootstrapped.ts';
+import { batch, entry, hard } from '../../../support/storage/builders.ts';
 
 /** Opens the storage of m2, the survivor of three managers. */
 const open = (directory: string): Promise<Storage> =>

@@ -6,26 +6,26 @@ import { existsSync, readFileSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { Client } from '../../../../src/client/client.js';
-import { createHttpTransport, streamBackup } from '../../../../src/client/transport/http-call.js';
-import { ALL_SERVICES, ALL_TASKS } from '../../../../src/cluster/state/queues/paused.js';
-import { type Backup, openBackup, saveBackup } from '../../../../src/manager/backups/file.js';
-import { saveInitialRecoveryKey } from '../../../../src/manager/bootstrap/initial-access.js';
-import { decryptCas, restore } from '../../../../src/manager/bootstrap/restore.js';
-import { readKeyring } from '../../../../src/manager/keys/keyring.js';
+import { Client } from '../../../../src/client/client.ts';
+import { createHttpTransport, streamBackup } from '../../../../src/client/transport/http-call.ts';
+import { ALL_SERVICES, ALL_TASKS } from '../../../../src/cluster/state/queues/paused.ts';
+import { type Backup, openBackup, saveBackup } from '../../../../src/manager/backups/file.ts';
+import { saveInitialRecoveryKey } from '../../../../src/manager/bootstrap/initial-access.ts';
+import { decryptCas, restore } from '../../../../src/manager/bootstrap/restore.ts';
+import { readKeyring } from '../../../../src/manager/keys/keyring.ts';
 import {
   createRecoveryKey,
   decrypt,
   encryptFor,
-} from '../../../../src/manager/keys/recovery-key.js';
-import type { RunningManager } from '../../../../src/manager/manager.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import { Worker } from '../../../../src/worker/worker.js';
-import { readIdentity } from '../../../../storage/read-identity.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../support/manager/in-process-cluster.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../../src/manager/keys/recovery-key.ts';
+import type { RunningManager } from '../../../../src/manager/manager.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import { Worker } from '../../../../src/worker/worker.ts';
+import { readIdentity } from '../../../../storage/read-identity.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -1,7 +1,7 @@
 /** The long run of fuzz/fuzz.ts. SEEDS=2..4 chooses the seeds. */
-import t from '../../../support/exact-tap.js';
-import { getSeeds } from '../../../support/simulated/seeds.js';
-import { fuzz } from './fuzz.js';
+import t from '../../../support/exact-tap.ts';
+import { getSeeds } from '../../../support/simulated/seeds.ts';
+import { fuzz } from './fuzz.ts';
 
 t.setTimeout(0);
 

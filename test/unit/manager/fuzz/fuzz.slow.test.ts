@@ -1,6 +1,6 @@
 /** The short run of fuzz/fuzz.ts. fuzz.long.ts has more seeds and rounds. */
-import t from '../../../support/exact-tap.js';
-import { fuzz } from './fuzz.js';
+import t from '../../../support/exact-tap.ts';
+import { fuzz } from './fuzz.ts';
 
 t.setTimeout(300_000);
 

@@ -1,22 +1,22 @@
 /** Sends hostile input to a leader and two followers by every way in, and restarts them. */
 
-import { createTrust } from '../../../../src/client/access/trust.js';
-import type { RunningManager } from '../../../../src/manager/manager.js';
-import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.js';
-import { RawNumber, stringifyJson } from '../../../../src/model/util/json-numbers.js';
-import { type Contract, contracts } from '../../../../src/protocol/http.js';
-import { type RouteName, routes } from '../../../../src/protocol/routes.js';
-import { bearer } from '../../../../src/protocol/token.js';
-import { WORKER_ROUTES, type WorkerRoute } from '../../../../src/protocol/worker-messages.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
-import { liveRecords } from '../../../support/cluster/live-records.js';
-import type { Test } from '../../../support/exact-tap.js';
-import { startTlsCluster } from '../../../support/manager/in-process-cluster.js';
-import { seededRandom } from '../../../support/seeded-random.js';
-import { waitUntil } from '../../../support/wait.js';
-import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.js';
-import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.js';
+import { createTrust } from '../../../../src/client/access/trust.ts';
+import type { RunningManager } from '../../../../src/manager/manager.ts';
+import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.ts';
+import { RawNumber, stringifyJson } from '../../../../src/model/util/json-numbers.ts';
+import { type Contract, contracts } from '../../../../src/protocol/http.ts';
+import { type RouteName, routes } from '../../../../src/protocol/routes.ts';
+import { bearer } from '../../../../src/protocol/token.ts';
+import { WORKER_ROUTES, type WorkerRoute } from '../../../../src/protocol/worker-messages.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import { WorkerKeys } from '../../../../src/worker/connection/keys.ts';
+import { liveRecords } from '../../../support/cluster/live-records.ts';
+import type { Test } from '../../../support/exact-tap.ts';
+import { startTlsCluster } from '../../../support/manager/in-process-cluster.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
+import { waitUntil } from '../../../support/wait.ts';
+import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.ts';
+import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.ts';
 
 const NO_TIMEOUT = { timeout: 0 };
 const NODE = { id: 'node' };

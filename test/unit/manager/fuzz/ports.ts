@@ -4,11 +4,11 @@ import type { IncomingMessage } from 'node:http';
 import { Agent, type AgentOptions, request } from 'node:https';
 import { text } from 'node:stream/consumers';
 import { WebSocket } from 'ws';
-import { stringifyJson } from '../../../../src/model/util/json-numbers.js';
-import type { Problem } from '../../../../src/protocol/errors.js';
-import { contracts } from '../../../../src/protocol/http.js';
-import { type RouteName, routes } from '../../../../src/protocol/routes.js';
-import { WORKER_CONNECT_PATH } from '../../../../src/protocol/worker-messages.js';
+import { stringifyJson } from '../../../../src/model/util/json-numbers.ts';
+import type { Problem } from '../../../../src/protocol/errors.ts';
+import { contracts } from '../../../../src/protocol/http.ts';
+import { type RouteName, routes } from '../../../../src/protocol/routes.ts';
+import { WORKER_CONNECT_PATH } from '../../../../src/protocol/worker-messages.ts';
 
 export interface Input {
   readonly params?: unknown;

@@ -1,6 +1,6 @@
 /** Random requests: values that fit a schema, often at its limits, and damaged copies of them. */
-import { RawNumber } from '../../../../src/model/util/json-numbers.js';
-import { fraction, type Random } from '../../../../src/shared/random.js';
+import { RawNumber } from '../../../../src/model/util/json-numbers.ts';
+import { fraction, type Random } from '../../../../src/shared/random.ts';
 
 /** No schema has a field of this name, and no map of a worker accepts it. */
 export const UNKNOWN_FIELD = 'unknown field';

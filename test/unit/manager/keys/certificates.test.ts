@@ -2,12 +2,12 @@
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import type { AddressInfo } from 'node:net';
 import { connect, createServer } from 'node:tls';
-import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
-import { buildChain } from '../../../../src/manager/keys/keyring.js';
-import type { CertificateAuthority } from '../../../../src/model/access/credentials.js';
-import { parseCertificateSubject } from '../../../../src/protocol/certificate-subject.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import t from '../../../support/exact-tap.js';
+import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.ts';
+import { buildChain } from '../../../../src/manager/keys/keyring.ts';
+import type { CertificateAuthority } from '../../../../src/model/access/credentials.ts';
+import { parseCertificateSubject } from '../../../../src/protocol/certificate-subject.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import t from '../../../support/exact-tap.ts';
 
 const DAY_MS = 86_400_000;
 const nowMs = Date.now();

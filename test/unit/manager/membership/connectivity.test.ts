@@ -1,10 +1,10 @@
 /** What the leader says and refuses while links between its followers are cut. Uses virtual time. */
-import { serverId } from '../../../../raft/ids.js';
-import { canHaveLeader } from '../../../../src/manager/membership/connectivity.js';
-import { decodeMachineStatus } from '../../../../src/manager/peers/handoff.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
-import { containing } from '../../../support/pattern.js';
+import { serverId } from '../../../../raft/ids.ts';
+import { canHaveLeader } from '../../../../src/manager/membership/connectivity.ts';
+import { decodeMachineStatus } from '../../../../src/manager/peers/handoff.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
+import { containing } from '../../../support/pattern.ts';
 
 type Followers = [VirtualManager, VirtualManager, VirtualManager, VirtualManager];
 

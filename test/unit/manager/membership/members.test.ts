@@ -8,20 +8,20 @@
  * `done` if nothing needs to change, or `rejected`.
  */
 
-import type { Configuration, TargetMembership } from '../../../../raft/entry.js';
-import { type LogIndex, type ServerId, serverId } from '../../../../raft/ids.js';
-import type { RaftStatus } from '../../../../raft/index.js';
-import { plainConfiguration } from '../../../../raft/membership.js';
-import { startDiscovery } from '../../../../src/manager/bootstrap/discovery.js';
+import type { Configuration, TargetMembership } from '../../../../raft/entry.ts';
+import { type LogIndex, type ServerId, serverId } from '../../../../raft/ids.ts';
+import type { RaftStatus } from '../../../../raft/index.ts';
+import { plainConfiguration } from '../../../../raft/membership.ts';
+import { startDiscovery } from '../../../../src/manager/bootstrap/discovery.ts';
 import {
   type AddressBook,
   encodeAddressBook,
   type ManagerEntry,
   parseAddressBook,
   wasRemoved,
-} from '../../../../src/manager/membership/address-book.js';
-import { Members } from '../../../../src/manager/membership/known-managers.js';
-import { reconcile } from '../../../../src/manager/membership/reconcile.js';
+} from '../../../../src/manager/membership/address-book.ts';
+import { Members } from '../../../../src/manager/membership/known-managers.ts';
+import { reconcile } from '../../../../src/manager/membership/reconcile.ts';
 import {
   checkOkToStop,
   createAddressBook,
@@ -33,12 +33,12 @@ import {
   type ProbedHealth,
   remove,
   setVotes,
-} from '../../../../src/manager/membership/requests.js';
-import { Membership } from '../../../../src/manager/replica/leader/membership.js';
-import { compareTimelines, parseTimeline } from '../../../../src/protocol/cluster-timeline.js';
-import t from '../../../support/exact-tap.js';
-import { memoryLogger } from '../../../support/manager/process-helpers.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+} from '../../../../src/manager/membership/requests.ts';
+import { Membership } from '../../../../src/manager/replica/leader/membership.ts';
+import { compareTimelines, parseTimeline } from '../../../../src/protocol/cluster-timeline.ts';
+import t from '../../../support/exact-tap.ts';
+import { memoryLogger } from '../../../support/manager/process-helpers.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 const TIMELINE = { number: 1, nonce: 'a' };
 /** How long a manager must be silent before a new disk may take its name. */

@@ -1,10 +1,10 @@
 /** Managers whose releases cannot share a cluster are refused before either changes anything. */
-import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.js';
-import { getNewestVersion, OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.js';
-import type { Transport } from '../../../../src/protocol/transport.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { SimRandom } from '../../../support/simulated/random.js';
+import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.ts';
+import { getNewestVersion, OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.ts';
+import type { Transport } from '../../../../src/protocol/transport.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { SimRandom } from '../../../support/simulated/random.ts';
 
 const TOO_OLD = { code: 'invalidRequest', message: /older than Quorate 0\.13\.0.*#skip-releases/ };
 

@@ -6,23 +6,23 @@
 import { X509Certificate } from 'node:crypto';
 import { chownSync, mkdirSync, readdirSync, renameSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../../src/client/index.js';
-import { requireLeader } from '../../../../src/manager/bootstrap/join-intent.js';
+import { QuorateClient } from '../../../../src/client/index.ts';
+import { requireLeader } from '../../../../src/manager/bootstrap/join-intent.ts';
 import {
   ensureEmptyDirectory,
   retireDirectory,
-} from '../../../../src/manager/bootstrap/prepare.js';
-import { openStopped } from '../../../../src/manager/bootstrap/stopped-manager.js';
-import { readKeyring } from '../../../../src/manager/keys/keyring.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/bootstrap/prepare.ts';
+import { openStopped } from '../../../../src/manager/bootstrap/stopped-manager.ts';
+import { readKeyring } from '../../../../src/manager/keys/keyring.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   EMPTY_INPUT,
   InProcessCluster,
   startTlsCluster,
-} from '../../../support/manager/in-process-cluster.js';
-import { slow } from '../../../support/slow.js';
-import { waitUntil } from '../../../support/wait.js';
+} from '../../../support/manager/in-process-cluster.ts';
+import { slow } from '../../../support/slow.ts';
+import { waitUntil } from '../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

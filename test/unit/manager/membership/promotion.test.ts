@@ -1,6 +1,6 @@
 /** A promotion is either refused or completed. Uses virtual time. */
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
 
 /**
  * Starts three voters and a demoted learner. The leader would never choose four voters by itself,

@@ -1,12 +1,12 @@
 /** The metrics of a leader. Uses virtual time. */
 
-import { serverId } from '../../../../raft/ids.js';
-import { longestWaitSinceMs } from '../../../../src/cluster/state/queues/start-order.js';
-import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.js';
-import { ReplicationLag } from '../../../../src/manager/replica/leader/follower-lag.js';
-import type { Histogram } from '../../../../src/metrics/histogram.js';
-import t from '../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { serverId } from '../../../../raft/ids.ts';
+import { longestWaitSinceMs } from '../../../../src/cluster/state/queues/start-order.ts';
+import { LeaderCounts } from '../../../../src/manager/leadership/leader-counts.ts';
+import { ReplicationLag } from '../../../../src/manager/replica/leader/follower-lag.ts';
+import type { Histogram } from '../../../../src/metrics/histogram.ts';
+import t from '../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const read = (histogram: Histogram, part: 'sum' | 'count'): number =>
   [...histogram.samples()].find(({ metricName }) => metricName.endsWith(part))?.value ?? 0;

@@ -6,13 +6,13 @@
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { MetricsPage } from '../../../../src/metrics/page.js';
-import t from '../../../support/exact-tap.js';
-import { InProcessCluster, tasks } from '../../../support/manager/in-process-cluster.js';
-import { DEPLOY, faultsOf, missingIn, promtool, RULES } from '../../../support/metric-rules.js';
-import { packageRoot } from '../../../support/package-root.js';
-import { containing } from '../../../support/pattern.js';
-import { slow } from '../../../support/slow.js';
+import { MetricsPage } from '../../../../src/metrics/page.ts';
+import t from '../../../support/exact-tap.ts';
+import { InProcessCluster, tasks } from '../../../support/manager/in-process-cluster.ts';
+import { DEPLOY, faultsOf, missingIn, promtool, RULES } from '../../../support/metric-rules.ts';
+import { packageRoot } from '../../../support/package-root.ts';
+import { containing } from '../../../support/pattern.ts';
+import { slow } from '../../../support/slow.ts';
 
 t.setTimeout(300_000);
 

@@ -2,14 +2,14 @@
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { Courier } from '../../../../src/manager/notify/delivery.js';
-import { formatRequest } from '../../../../src/manager/notify/formats.js';
-import { createTestItem } from '../../../../src/manager/notify/message.js';
-import { createHttpSend } from '../../../../src/manager/notify/send.js';
-import type { ChannelFormat, Delivery } from '../../../../src/model/channel.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+import { Courier } from '../../../../src/manager/notify/delivery.ts';
+import { formatRequest } from '../../../../src/manager/notify/formats.ts';
+import { createTestItem } from '../../../../src/manager/notify/message.ts';
+import { createHttpSend } from '../../../../src/manager/notify/send.ts';
+import type { ChannelFormat, Delivery } from '../../../../src/model/channel.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 async function setUp(t: Test, format: ChannelFormat) {
   const requests: IncomingMessage[] = [];

@@ -9,9 +9,9 @@
  * headings of each message to `ops`. `services.join` takes a worker's id, zone and slots. A channel
  * of the format `heartbeat` gets a request every minute.
  */
-import t from '../../../support/exact-tap.js';
-import { callerOf } from '../../../support/services/service-cluster.js';
-import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
+import t from '../../../support/exact-tap.ts';
+import { callerOf } from '../../../support/services/service-cluster.ts';
+import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.ts';
 
 t.setTimeout(600_000);
 

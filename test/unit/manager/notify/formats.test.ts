@@ -1,10 +1,10 @@
 /** The text of a notification in each format: Slack, Discord, ntfy and Alertmanager. */
 import { readFileSync } from 'node:fs';
-import { formatRequest } from '../../../../src/manager/notify/formats.js';
-import { getNextCommand, type MessageItem } from '../../../../src/manager/notify/message.js';
-import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
-import type { ChannelFormat } from '../../../../src/model/channel.js';
-import t from '../../../support/exact-tap.js';
+import { formatRequest } from '../../../../src/manager/notify/formats.ts';
+import { getNextCommand, type MessageItem } from '../../../../src/manager/notify/message.ts';
+import { ALERT_KINDS } from '../../../../src/model/alert-kinds.ts';
+import type { ChannelFormat } from '../../../../src/model/channel.ts';
+import t from '../../../support/exact-tap.ts';
 
 const item = (fields: Partial<MessageItem> = {}): MessageItem => ({
   news: 'new',

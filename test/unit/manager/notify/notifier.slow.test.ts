@@ -1,6 +1,6 @@
-import t from '../../../support/exact-tap.js';
-import type { VirtualManager } from '../../../support/manager/virtual-cluster.js';
-import { NotifyingCluster } from './receivers.js';
+import t from '../../../support/exact-tap.ts';
+import type { VirtualManager } from '../../../support/manager/virtual-cluster.ts';
+import { NotifyingCluster } from './receivers.ts';
 
 t.setTimeout(600_000);
 

@@ -5,11 +5,11 @@
  * `submit(count)` submits tasks that hang until a story ends them. `skip` lets minutes pass, and
  * calls `everyMinute`. `requests` has the notifications that were sent.
  */
-import type { AlertCode } from '../../../../src/model/alert-kinds.js';
-import { must } from '../../../../src/model/util/invariant.js';
-import t from '../../../support/exact-tap.js';
-import { firstIdOf } from '../../../support/services/service-cluster.js';
-import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
+import type { AlertCode } from '../../../../src/model/alert-kinds.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
+import t from '../../../support/exact-tap.ts';
+import { firstIdOf } from '../../../support/services/service-cluster.ts';
+import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.ts';
 
 t.setTimeout(600_000);
 

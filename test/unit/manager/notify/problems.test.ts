@@ -13,10 +13,10 @@ import {
   MAX_PROBLEMS,
   markDelivered,
   updateProblems,
-} from '../../../../src/manager/notify/problems.js';
-import { type Alert, type AlertCode, createAlert } from '../../../../src/model/alert.js';
-import type { Problem } from '../../../../src/model/channel.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/notify/problems.ts';
+import { type Alert, type AlertCode, createAlert } from '../../../../src/model/alert.ts';
+import type { Problem } from '../../../../src/model/channel.ts';
+import t from '../../../support/exact-tap.ts';
 
 const alert = (code: AlertCode, subject: string | null = null) => createAlert(code, subject, code);
 const WEB_OUTAGE = alert('serviceDegraded', 'web');

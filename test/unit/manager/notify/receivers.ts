@@ -1,9 +1,9 @@
-import type { Response } from '../../../../src/manager/notify/send.js';
-import type { Timing } from '../../../../src/manager/shared/config.js';
-import type { ChannelDefinition } from '../../../../src/protocol/schemas/channels.js';
-import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import type { Response } from '../../../../src/manager/notify/send.ts';
+import type { Timing } from '../../../../src/manager/shared/config.ts';
+import type { ChannelDefinition } from '../../../../src/protocol/schemas/channels.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 export const PROGRAM: Partial<TaskRequest> = { run: { type: 'exec', argv: ['encode'] } };
 /** This is shorter than the lease of a node. */

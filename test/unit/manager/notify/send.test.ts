@@ -1,7 +1,7 @@
 import { getDefaultAutoSelectFamilyAttemptTimeout, Socket } from 'node:net';
-import { HEARTBEAT } from '../../../../src/manager/notify/formats.js';
-import { createHttpSend } from '../../../../src/manager/notify/send.js';
-import t from '../../../support/exact-tap.js';
+import { HEARTBEAT } from '../../../../src/manager/notify/formats.ts';
+import { createHttpSend } from '../../../../src/manager/notify/send.ts';
+import t from '../../../support/exact-tap.ts';
 
 // A connection on loopback cannot be made slow, so this test looks at what the socket is told.
 t.test('a distant receiver gets more time to connect than Node.js allows by default', async (t) => {

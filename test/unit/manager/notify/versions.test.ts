@@ -1,9 +1,9 @@
 /** A channel must survive a rollback to a release that knows fewer codes of alerts. */
 
-import { updateProblems } from '../../../../src/manager/notify/problems.js';
-import { type AlertCode, createAlert } from '../../../../src/model/alert.js';
-import t from '../../../support/exact-tap.js';
-import { NotifyingCluster } from './receivers.js';
+import { updateProblems } from '../../../../src/manager/notify/problems.ts';
+import { type AlertCode, createAlert } from '../../../../src/model/alert.ts';
+import t from '../../../support/exact-tap.ts';
+import { NotifyingCluster } from './receivers.ts';
 
 t.test('a stored code that this release does not know stops nothing', async (t) => {
   const cluster = await NotifyingCluster.open();

@@ -1,18 +1,18 @@
 /** An overloaded leader treats the callers of a follower as it would treat its own callers. */
 import { Client } from 'undici';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
-import type { CallContext } from '../../../../src/manager/api/api.js';
-import { MAX_DELAY_MS } from '../../../../src/manager/overload/work-lane.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import { TIMEOUT_HEADER } from '../../../../src/protocol/routes.js';
-import t from '../../../support/exact-tap.js';
-import { serve, TASK } from '../../../support/manager/http-helpers.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
+import type { CallContext } from '../../../../src/manager/api/api.ts';
+import { MAX_DELAY_MS } from '../../../../src/manager/overload/work-lane.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import { TIMEOUT_HEADER } from '../../../../src/protocol/routes.ts';
+import t from '../../../support/exact-tap.ts';
+import { serve, TASK } from '../../../support/manager/http-helpers.ts';
 import {
   CALL_MS,
   EMPTY_INPUT,
   InProcessCluster,
-} from '../../../support/manager/in-process-cluster.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+} from '../../../support/manager/in-process-cluster.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 t.test("the leader queues a forwarded call by its caller's timeout", async (t) => {
   const cluster = await InProcessCluster.open(t, 3);

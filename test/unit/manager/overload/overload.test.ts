@@ -5,10 +5,10 @@
  * the worker still has, and the response says which to `keep`. A node's lease lasts 6 s.
  */
 
-import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/assignments/watch.js';
-import { nodeId, taskId, session as toSession } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/assignments/watch.ts';
+import { nodeId, taskId, session as toSession } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 const NODE = { id: 'n1', capacity: { cpuMillis: 0, memoryMiB: 0, slots: 10 }, incarnation: 'i1' };
 

@@ -15,10 +15,10 @@
 import { EventEmitter } from 'node:events';
 import { setImmediate as nextIteration } from 'node:timers/promises';
 import { Client } from 'undici';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.js';
-import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
-import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
-import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/accept-limit.js';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
+import { PART_BYTES } from '../../../../src/manager/api/http/bodies.ts';
+import { parseInTurn } from '../../../../src/manager/api/http/queueing.ts';
+import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/accept-limit.ts';
 import {
   BURST_MS,
   Lane,
@@ -27,24 +27,24 @@ import {
   MAX_VERY_LONG_DELAY_MS,
   MAX_WAITING_JOBS,
   type Patience,
-} from '../../../../src/manager/overload/work-lane.js';
+} from '../../../../src/manager/overload/work-lane.ts';
 import {
   CATCH_UP_SLICE_MS,
   FLEET_SLICE_MS,
   SLICE_MS,
   type WorkClass,
   WorkQueue,
-} from '../../../../src/manager/overload/work-queue.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
+} from '../../../../src/manager/overload/work-queue.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
 import {
   FORWARDED_HEADER,
   PATIENCE_HEADER,
   TIMEOUT_HEADER,
-} from '../../../../src/protocol/routes.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import t from '../../../support/exact-tap.js';
-import { sendRequest, serve, TASK } from '../../../support/manager/http-helpers.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
+} from '../../../../src/protocol/routes.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import t from '../../../support/exact-tap.ts';
+import { sendRequest, serve, TASK } from '../../../support/manager/http-helpers.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
 
 /** A queue whose jobs take virtual time. */
 function setUp() {

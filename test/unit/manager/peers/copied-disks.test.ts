@@ -6,7 +6,7 @@
  * notes a start that a manager has seen itself, and `learn` takes the report of another manager.
  */
 
-import { type ServerId, serverId } from '../../../../raft/ids.js';
+import { type ServerId, serverId } from '../../../../raft/ids.ts';
 import {
   BootCounters,
   type BootRecord,
@@ -14,9 +14,9 @@ import {
   MAX_EARLIER_BOOTS,
   nextBoot,
   type SeenBoots,
-} from '../../../../src/manager/peers/copied-disks.js';
-import { decodeBoots, encodeBoots } from '../../../../src/manager/peers/handshake.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/peers/copied-disks.ts';
+import { decodeBoots, encodeBoots } from '../../../../src/manager/peers/handshake.ts';
+import t from '../../../support/exact-tap.ts';
 
 const PEER = serverId(3);
 

@@ -1,11 +1,11 @@
 /** The parts of a link between managers: frames, write batching and endpoints. */
 import { connect, createServer } from 'node:net';
 import * as fc from 'fast-check';
-import { PeerConnection } from '../../../../src/manager/peers/connection.js';
-import { FrameReader, type FrameType, PREAMBLE } from '../../../../src/manager/peers/frames.js';
-import { parseEndpoint } from '../../../../src/shared/endpoint.js';
-import t from '../../../support/exact-tap.js';
-import { frame } from '../../../support/manager/process-helpers.js';
+import { PeerConnection } from '../../../../src/manager/peers/connection.ts';
+import { FrameReader, type FrameType, PREAMBLE } from '../../../../src/manager/peers/frames.ts';
+import { parseEndpoint } from '../../../../src/shared/endpoint.ts';
+import t from '../../../support/exact-tap.ts';
+import { frame } from '../../../support/manager/process-helpers.ts';
 
 const frames = fc.array(
   fc.tuple(

@@ -15,32 +15,32 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import * as fc from 'fast-check';
-import { encodeMessage } from '../../../../raft/codec.js';
-import { logIndex, type ServerId, serverId, term } from '../../../../raft/ids.js';
-import type { Message } from '../../../../raft/message.js';
-import { Members } from '../../../../src/manager/membership/known-managers.js';
+import { encodeMessage } from '../../../../raft/codec.ts';
+import { logIndex, type ServerId, serverId, term } from '../../../../raft/ids.ts';
+import type { Message } from '../../../../raft/message.ts';
+import { Members } from '../../../../src/manager/membership/known-managers.ts';
 import {
   encodeFrameHeader,
   FrameReader,
   type FrameType,
   PREAMBLE,
-} from '../../../../src/manager/peers/frames.js';
+} from '../../../../src/manager/peers/frames.ts';
 import {
   createTcpTransport,
   type TcpTransport,
   type TcpTransportOptions,
-} from '../../../../src/manager/peers/peers.js';
-import type { TransportEvents } from '../../../../src/manager/peers/transport.js';
-import type { Endpoint } from '../../../../src/manager/shared/config.js';
-import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
-import { PeerStore } from '../../../../storage/peer-book.js';
-import t from '../../../support/exact-tap.js';
-import { directoryOf, founded } from '../../../support/manager/bootstrapped.js';
-import { frame, freePort, memoryLogger } from '../../../support/manager/process-helpers.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { waitUntil } from '../../../support/wait.js';
-import { tcpWorld } from './tcp-world.js';
-import { transportContract } from './transport-contract.js';
+} from '../../../../src/manager/peers/peers.ts';
+import type { TransportEvents } from '../../../../src/manager/peers/transport.ts';
+import type { Endpoint } from '../../../../src/manager/shared/config.ts';
+import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.ts';
+import { PeerStore } from '../../../../storage/peer-book.ts';
+import t from '../../../support/exact-tap.ts';
+import { directoryOf, founded } from '../../../support/manager/bootstrapped.ts';
+import { frame, freePort, memoryLogger } from '../../../support/manager/process-helpers.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { waitUntil } from '../../../support/wait.ts';
+import { tcpWorld } from './tcp-world.ts';
+import { transportContract } from './transport-contract.ts';
 
 t.setTimeout(300_000);
 

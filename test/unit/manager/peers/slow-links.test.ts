@@ -6,12 +6,12 @@
  * 1,500 ms. The clusters here run on virtual time.
  */
 import { randomBytes } from 'node:crypto';
-import { serverId, term } from '../../../../raft/ids.js';
-import { FrameProgress } from '../../../../src/manager/peers/frame-progress.js';
-import { HeartbeatDelay } from '../../../../src/manager/replica/leader/heartbeat-delay.js';
-import { DEFAULT_TIMING } from '../../../../src/manager/shared/config.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import { serverId, term } from '../../../../raft/ids.ts';
+import { FrameProgress } from '../../../../src/manager/peers/frame-progress.ts';
+import { HeartbeatDelay } from '../../../../src/manager/replica/leader/heartbeat-delay.ts';
+import { DEFAULT_TIMING } from '../../../../src/manager/shared/config.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 /** The times at which a frame of 1 MB is reported, if it arrives in packets at this rate. */
 function getReports(kbitPerSecond: number, progress = new FrameProgress(), startMs = 0): number[] {

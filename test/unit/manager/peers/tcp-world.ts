@@ -1,13 +1,13 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { type ServerId, serverId } from '../../../../raft/ids.js';
-import { type BootRecord, nextBoot } from '../../../../src/manager/peers/copied-disks.js';
-import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.js';
-import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { directoryOf, founded } from '../../../support/manager/bootstrapped.js';
-import { freePort } from '../../../support/manager/process-helpers.js';
-import { waitUntil } from '../../../support/wait.js';
-import type { TransportWorld } from './transport-contract.js';
+import { type ServerId, serverId } from '../../../../raft/ids.ts';
+import { type BootRecord, nextBoot } from '../../../../src/manager/peers/copied-disks.ts';
+import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.ts';
+import type { PeerKeys } from '../../../../src/manager/peers/tls.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { directoryOf, founded } from '../../../support/manager/bootstrapped.ts';
+import { freePort } from '../../../support/manager/process-helpers.ts';
+import { waitUntil } from '../../../support/wait.ts';
+import type { TransportWorld } from './transport-contract.ts';
 
 /** Real sockets on loopback, with TLS if `getKeys` returns keys. */
 export async function tcpWorld(

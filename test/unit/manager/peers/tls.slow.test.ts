@@ -1,19 +1,19 @@
 /** The peer port over TLS: the transport contract, and which certificates are rejected. */
 import { generateKeyPairSync } from 'node:crypto';
 import { connect } from 'node:net';
-import { logIndex, serverId, term } from '../../../../raft/ids.js';
-import type { Message } from '../../../../raft/message.js';
-import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
-import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.js';
-import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
-import type { CertificateAuthority } from '../../../../src/model/access/credentials.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { directoryOf, founded } from '../../../support/manager/bootstrapped.js';
-import { freePort, memoryLogger } from '../../../support/manager/process-helpers.js';
-import { waitUntil } from '../../../support/wait.js';
-import { tcpWorld } from './tcp-world.js';
-import { transportContract } from './transport-contract.js';
+import { logIndex, serverId, term } from '../../../../raft/ids.ts';
+import type { Message } from '../../../../raft/message.ts';
+import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.ts';
+import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.ts';
+import type { PeerKeys } from '../../../../src/manager/peers/tls.ts';
+import type { CertificateAuthority } from '../../../../src/model/access/credentials.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { directoryOf, founded } from '../../../support/manager/bootstrapped.ts';
+import { freePort, memoryLogger } from '../../../support/manager/process-helpers.ts';
+import { waitUntil } from '../../../support/wait.ts';
+import { tcpWorld } from './tcp-world.ts';
+import { transportContract } from './transport-contract.ts';
 
 t.setTimeout(300_000);
 

@@ -1,5 +1,5 @@
 /** One suite for every implementation of `PeerTransport`: TCP, TLS and the simulator's network. */
-import type { SnapshotMeta } from '../../../../raft/entry.js';
+import type { SnapshotMeta } from '../../../../raft/entry.ts';
 import {
   logIndex,
   NO_SERVER,
@@ -7,18 +7,18 @@ import {
   serverId,
   type Term,
   term,
-} from '../../../../raft/ids.js';
-import type { Message } from '../../../../raft/message.js';
+} from '../../../../raft/ids.ts';
+import type { Message } from '../../../../raft/message.ts';
 import type {
   HandoffState,
   MachineStatus,
   PeerTransport,
   TransportEvents,
-} from '../../../../src/manager/peers/transport.js';
-import { session } from '../../../../src/model/ids.js';
-import type { WorkerHeartbeat } from '../../../../src/protocol/worker-messages.js';
-import type { SnapshotReader } from '../../../../storage/storage.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/peers/transport.ts';
+import { session } from '../../../../src/model/ids.ts';
+import type { WorkerHeartbeat } from '../../../../src/protocol/worker-messages.ts';
+import type { SnapshotReader } from '../../../../storage/storage.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** One network of servers 1, 2, 3: real sockets, or simulated ones. */
 export interface TransportWorld {

@@ -3,16 +3,16 @@
  * call. routes.test.ts plays these cases.
  */
 import { generateKeyPairSync } from 'node:crypto';
-import { createCa } from '../../../../src/manager/keys/certificates.js';
-import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
-import type { Caller } from '../../../../src/manager/shared/roles.js';
-import { nodeId } from '../../../../src/model/ids.js';
-import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.js';
-import type { ErrorCode } from '../../../../src/protocol/errors.js';
-import type { JsonRoute } from '../../../../src/protocol/routes.js';
-import { systemRandom } from '../../../../src/shared/random.js';
-import { ExecSessions } from '../../../../src/worker/services/exec-sessions.js';
-import type { LossyCluster } from './lossy-cluster.js';
+import { createCa } from '../../../../src/manager/keys/certificates.ts';
+import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.ts';
+import type { Caller } from '../../../../src/manager/shared/roles.ts';
+import { nodeId } from '../../../../src/model/ids.ts';
+import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.ts';
+import type { ErrorCode } from '../../../../src/protocol/errors.ts';
+import type { JsonRoute } from '../../../../src/protocol/routes.ts';
+import { systemRandom } from '../../../../src/shared/random.ts';
+import { ExecSessions } from '../../../../src/worker/services/exec-sessions.ts';
+import type { LossyCluster } from './lossy-cluster.ts';
 
 type Step = (cluster: LossyCluster) => Promise<unknown>;
 

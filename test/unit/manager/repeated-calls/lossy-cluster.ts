@@ -1,12 +1,12 @@
 /** A real client and real managers on virtual time, between which one response can be lost. */
-import { Caller } from '../../../../src/client/caller.js';
-import { Client } from '../../../../src/client/client.js';
-import type { CallContext } from '../../../../src/manager/api/api.js';
-import { problem, QuorateError, WrongTermError } from '../../../../src/protocol/errors.js';
-import type { JsonRoute, RouteName } from '../../../../src/protocol/routes.js';
-import type { UnaryTransport } from '../../../../src/protocol/transport.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+import { Caller } from '../../../../src/client/caller.ts';
+import { Client } from '../../../../src/client/client.ts';
+import type { CallContext } from '../../../../src/manager/api/api.ts';
+import { problem, QuorateError, WrongTermError } from '../../../../src/protocol/errors.ts';
+import type { JsonRoute, RouteName } from '../../../../src/protocol/routes.ts';
+import type { UnaryTransport } from '../../../../src/protocol/transport.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 interface Loss {
   readonly route: RouteName;

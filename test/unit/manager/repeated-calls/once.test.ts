@@ -3,12 +3,12 @@ import {
   CALL_MEMORY_MS,
   Calls,
   MAX_CALL_WEIGHT,
-} from '../../../../src/cluster/state/repeated-calls.js';
-import { revision } from '../../../../src/model/ids.js';
-import type { ClusterTime } from '../../../../src/model/time.js';
-import t from '../../../support/exact-tap.js';
-import { callerOf } from '../../../support/services/service-cluster.js';
-import { LossyCluster } from './lossy-cluster.js';
+} from '../../../../src/cluster/state/repeated-calls.ts';
+import { revision } from '../../../../src/model/ids.ts';
+import type { ClusterTime } from '../../../../src/model/time.ts';
+import t from '../../../support/exact-tap.ts';
+import { callerOf } from '../../../support/services/service-cluster.ts';
+import { LossyCluster } from './lossy-cluster.ts';
 
 /** The fake workers fail this program at once. */
 const CRASH = { type: 'exec', argv: ['crash'] } as const;

@@ -1,14 +1,14 @@
 /** Every route that writes has a case in cases.ts, in which its first response is lost. */
 import { readFileSync } from 'node:fs';
-import { META_KEY } from '../../../../src/cluster/codec/records.js';
-import { readLogical } from '../../../../src/cluster/state/entities.js';
-import { QuorateError } from '../../../../src/protocol/errors.js';
-import { isWrite, type RouteName, routes } from '../../../../src/protocol/routes.js';
-import { liveRecords } from '../../../support/cluster/live-records.js';
-import t from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
-import { CASES, type Case } from './cases.js';
-import { LossyCluster } from './lossy-cluster.js';
+import { META_KEY } from '../../../../src/cluster/codec/records.ts';
+import { readLogical } from '../../../../src/cluster/state/entities.ts';
+import { QuorateError } from '../../../../src/protocol/errors.ts';
+import { isWrite, type RouteName, routes } from '../../../../src/protocol/routes.ts';
+import { liveRecords } from '../../../support/cluster/live-records.ts';
+import t from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
+import { CASES, type Case } from './cases.ts';
+import { LossyCluster } from './lossy-cluster.ts';
 
 const WRITES = (Object.keys(routes) as RouteName[]).filter(isWrite);
 

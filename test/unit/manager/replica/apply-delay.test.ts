@@ -1,10 +1,10 @@
 /** When a follower applies committed entries, in virtual time. */
 import { createHash } from 'node:crypto';
-import type { Entry } from '../../../../raft/entry.js';
-import { ApplyDelay } from '../../../../src/manager/replica/apply-delay.js';
-import { taskId } from '../../../../src/model/ids.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
+import type { Entry } from '../../../../raft/entry.ts';
+import { ApplyDelay } from '../../../../src/manager/replica/apply-delay.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
 
 const TICK_MS = 50;
 const HOUR_MS = 3_600_000;

@@ -5,13 +5,13 @@
  * On disk, several tasks share a record, called a *pack*, whose key begins with `t/`.
  */
 
-import { getTextBudget } from '../../../../src/cluster/state/usage.js';
-import t from '../../../support/exact-tap.js';
+import { getTextBudget } from '../../../../src/cluster/state/usage.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   VirtualCluster,
   type VirtualClusterOptions,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
+} from '../../../support/manager/virtual-cluster.ts';
 
 const TASKS = Array.from({ length: 800 }, (_, n) => ({
   id: `t${n}`,

@@ -7,13 +7,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import { encodeFinishedPack, finishedKey } from '../../../../src/cluster/codec/records.js';
-import { FinishedPreload } from '../../../../src/cluster/state/restore.js';
-import type { TaskId } from '../../../../src/model/ids.js';
-import { stateKey } from '../../../../storage/keys.js';
-import { openLevelStorage } from '../../../../storage/level-storage.js';
-import t from '../../../support/exact-tap.js';
-import { batch, hard, meta, OPTIONS, run } from '../../../support/storage/builders.js';
+import { encodeFinishedPack, finishedKey } from '../../../../src/cluster/codec/records.ts';
+import { FinishedPreload } from '../../../../src/cluster/state/restore.ts';
+import type { TaskId } from '../../../../src/model/ids.ts';
+import { stateKey } from '../../../../storage/keys.ts';
+import { openLevelStorage } from '../../../../storage/level-storage.ts';
+import t from '../../../support/exact-tap.ts';
+import { batch, hard, meta, OPTIONS, run } from '../../../support/storage/builders.ts';
 
 /** A pack is a record of finished tasks. This one has only the task with the number `first`. */
 const createPack = (first: number) => ({

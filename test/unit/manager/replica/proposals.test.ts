@@ -7,20 +7,20 @@
  * settle.
  */
 
-import { logIndex, term } from '../../../../raft/ids.js';
-import { decodeBatch, encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
+import { logIndex, term } from '../../../../raft/ids.ts';
+import { decodeBatch, encodeBatch } from '../../../../src/cluster/commands/command-batch.ts';
 import {
   type AppendResult,
   type InFlightBatch,
   MAX_ENTRY_BYTES,
   Proposals,
-} from '../../../../src/manager/replica/proposals.js';
-import { Reads } from '../../../../src/manager/replica/reads.js';
-import type { Command, CommandBatch, Outcome } from '../../../../src/model/command.js';
-import { revision } from '../../../../src/model/ids.js';
-import type { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
-import { tick, track } from '../../../support/promises.js';
+} from '../../../../src/manager/replica/proposals.ts';
+import { Reads } from '../../../../src/manager/replica/reads.ts';
+import type { Command, CommandBatch, Outcome } from '../../../../src/model/command.ts';
+import { revision } from '../../../../src/model/ids.ts';
+import type { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
+import { tick, track } from '../../../support/promises.ts';
 
 // For `Proposals.pack`: the time of a batch, and the command that the leader adds at its end.
 const fixedTime = () => 1;

@@ -5,10 +5,10 @@
  * A manager that finds its disk damaged or rolled back is under *repair*, and does not vote.
  */
 
-import { Readiness } from '../../../../src/manager/replica/readiness.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
-import { containing } from '../../../support/pattern.js';
+import { Readiness } from '../../../../src/manager/replica/readiness.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
+import { containing } from '../../../support/pattern.ts';
 
 /** Starts three managers. A test slows down a disk by setting `writeMs` for the manager's id. */
 async function open() {

@@ -1,15 +1,15 @@
 /** While a snapshot replaces the state, nothing of the old state may reach the disk. */
-import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.js';
-import type { LogIndex, Term } from '../../../../raft/ids.js';
-import { raiseVersion } from '../../../../src/cluster/commands/cluster-version.js';
-import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
-import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
-import { OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.js';
-import type { Storage } from '../../../../storage/storage.js';
-import { submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { deferred } from '../../../support/simulated/deferred.js';
+import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.ts';
+import type { LogIndex, Term } from '../../../../raft/ids.ts';
+import { raiseVersion } from '../../../../src/cluster/commands/cluster-version.ts';
+import { encodeBatch } from '../../../../src/cluster/commands/command-batch.ts';
+import { StateMachine } from '../../../../src/manager/replica/state-machine.ts';
+import { OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.ts';
+import type { Storage } from '../../../../storage/storage.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { deferred } from '../../../support/simulated/deferred.ts';
 
 const FLUSH_MS = 1000;
 const LOG_RETENTION_BYTES = 1;

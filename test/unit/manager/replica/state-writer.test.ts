@@ -6,18 +6,18 @@
  * factor between 2/3 and 1. Traps are listed in docs/internals/raft-traps.md.
  */
 
-import { encodeConfiguration } from '../../../../raft/codec.js';
-import type { EntryKind } from '../../../../raft/entry.js';
-import { logIndex, serverId, term } from '../../../../raft/ids.js';
-import { plainConfiguration } from '../../../../raft/membership.js';
-import { createState } from '../../../../src/cluster/state/state.js';
-import { addFinished } from '../../../../src/cluster/state/tasks/finished.js';
-import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
-import { Cluster } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { seededRandom } from '../../../support/seeded-random.js';
+import { encodeConfiguration } from '../../../../raft/codec.ts';
+import type { EntryKind } from '../../../../raft/entry.ts';
+import { logIndex, serverId, term } from '../../../../raft/ids.ts';
+import { plainConfiguration } from '../../../../raft/membership.ts';
+import { createState } from '../../../../src/cluster/state/state.ts';
+import { addFinished } from '../../../../src/cluster/state/tasks/finished.ts';
+import { StateWriter } from '../../../../src/manager/replica/state-writer.ts';
+import { Cluster } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
 
 const FLUSH_INTERVAL_MS = 1000;
 const LOG_RETENTION_BYTES = 8000;

@@ -5,9 +5,9 @@
  * error code of a call, and `sim.checkAll` checks the invariants of every running manager's state.
  */
 
-import type { QuorateError } from '../../../../src/protocol/errors.js';
-import t from '../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.js';
+import type { QuorateError } from '../../../../src/protocol/errors.ts';
+import t from '../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
 t.test('a full queue rejects submits at once, but reports still pass', async (t) => {
   const sim = await VirtualCluster.open({ limits: { maxPendingCommands: 100 } });

@@ -5,16 +5,16 @@
  * `differingKinds` names records by the prefix of their keys: `t` for unfinished tasks, and `f` for
  * finished ones.
  */
-import { serverId } from '../../../../raft/ids.js';
-import { verifyState } from '../../../../src/client/managers/verify-state.js';
-import { judgeDigests } from '../../../../src/manager/replica/compare-digests.js';
-import { Readiness } from '../../../../src/manager/replica/readiness.js';
-import { type JsonRoute, routes } from '../../../../src/protocol/routes.js';
-import type { Verification } from '../../../../src/protocol/schemas/managers.js';
-import type { Storage } from '../../../../storage/storage.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.js';
-import { containing } from '../../../support/pattern.js';
+import { serverId } from '../../../../raft/ids.ts';
+import { verifyState } from '../../../../src/client/managers/verify-state.ts';
+import { judgeDigests } from '../../../../src/manager/replica/compare-digests.ts';
+import { Readiness } from '../../../../src/manager/replica/readiness.ts';
+import { type JsonRoute, routes } from '../../../../src/protocol/routes.ts';
+import type { Verification } from '../../../../src/protocol/schemas/managers.ts';
+import type { Storage } from '../../../../storage/storage.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster, type VirtualManager } from '../../../support/manager/virtual-cluster.ts';
+import { containing } from '../../../support/pattern.ts';
 
 /** Plants a nondeterministic rule: `apply` adds a value of this machine to a time of each task. */
 function plantRule({ replica }: VirtualManager, localMs: number): void {

@@ -1,10 +1,10 @@
 /**
  * `TaskWaiters`, which hold a call until its tasks finish, its time is up, or its caller leaves.
  */
-import { TaskWaiters } from '../../../../src/manager/replica/waiters.js';
-import { taskId } from '../../../../src/model/ids.js';
-import { VirtualClock } from '../../../../src/testing/virtual-clock.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { TaskWaiters } from '../../../../src/manager/replica/waiters.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import { VirtualClock } from '../../../../src/testing/virtual-clock.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 /** A wait does not look at the abort signal of its call during this time. */
 const LINGER_MS = 20;

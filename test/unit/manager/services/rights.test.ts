@@ -1,17 +1,17 @@
 /** What a caller may do with services, beyond the role that a route requires. */
-import type { Replica } from '../../../../src/manager/replica/replica.js';
+import type { Replica } from '../../../../src/manager/replica/replica.ts';
 import {
   checkNewServiceId,
   checkSideEffects,
   checkVersionRights,
   listVisibleServices,
   requireVisibleService,
-} from '../../../../src/manager/services/rights.js';
-import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
-import type { CommandOf } from '../../../../src/model/command.js';
-import type { Service, ServiceVersion } from '../../../../src/model/service.js';
-import { program, putService, Story } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/manager/services/rights.ts';
+import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.ts';
+import type { CommandOf } from '../../../../src/model/command.ts';
+import type { Service, ServiceVersion } from '../../../../src/model/service.ts';
+import { program, putService, Story } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const UNLIMITED: Caller = { ...ANONYMOUS, role: 'execute' };
 const LIMITED: Caller = { ...UNLIMITED, queues: ['shop.*'] };

@@ -1,16 +1,16 @@
 /** When a manager erases its files. test/integration/manager/erasure.test.ts has real files. */
 
-import { raiseVersion } from '../../../../src/cluster/commands/cluster-version.js';
-import { createState } from '../../../../src/cluster/state/state.js';
-import { runEraser } from '../../../../src/manager/shared/eraser.js';
-import { NO_REMOVALS } from '../../../../src/model/tasks/removals.js';
-import { VERSIONS } from '../../../../src/model/versions.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import type { Erasure } from '../../../../storage/erase.js';
-import { damaged } from '../../../../storage/record.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { DURING_UPGRADE, openStory, run } from '../../../support/manager/task-story.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+import { raiseVersion } from '../../../../src/cluster/commands/cluster-version.ts';
+import { createState } from '../../../../src/cluster/state/state.ts';
+import { runEraser } from '../../../../src/manager/shared/eraser.ts';
+import { NO_REMOVALS } from '../../../../src/model/tasks/removals.ts';
+import { VERSIONS } from '../../../../src/model/versions.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import type { Erasure } from '../../../../storage/erase.ts';
+import { damaged } from '../../../../storage/record.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../support/manager/task-story.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 const HOUR_MS = 3_600_000;
 

@@ -4,16 +4,16 @@
  * A *frame* is one message between managers. A *pack* is a record that holds several tasks.
  */
 
-import { MAX_FRAME_BYTES } from '../../../../src/manager/peers/frames.js';
-import { MAX_ENTRY_BYTES } from '../../../../src/manager/replica/proposals.js';
-import { measureValue } from '../../../../src/manager/shared/value-size.js';
-import { MAX_TOKEN_BYTES, MAX_TOKENS } from '../../../../src/model/access/credentials.js';
-import { taskId } from '../../../../src/model/ids.js';
-import type { JsonRoute } from '../../../../src/protocol/routes.js';
-import { Replica, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../support/manager/virtual-cluster.js';
-import { requestViolation } from '../../../support/simulated/validation.js';
+import { MAX_FRAME_BYTES } from '../../../../src/manager/peers/frames.ts';
+import { MAX_ENTRY_BYTES } from '../../../../src/manager/replica/proposals.ts';
+import { measureValue } from '../../../../src/manager/shared/value-size.ts';
+import { MAX_TOKEN_BYTES, MAX_TOKENS } from '../../../../src/model/access/credentials.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import type { JsonRoute } from '../../../../src/protocol/routes.ts';
+import { Replica, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
+import { requestViolation } from '../../../support/simulated/validation.ts';
 
 /** Each character takes six bytes in JSON. */
 const escaped = (length: number): string => '\x01'.repeat(length);

@@ -1,11 +1,11 @@
 /** What the cluster says about managers that fail: its failure tolerance, and changes of leader. */
-import t from '../../../support/exact-tap.js';
+import t from '../../../support/exact-tap.ts';
 import {
   VirtualCluster,
   type VirtualClusterOptions,
   type VirtualManager,
-} from '../../../support/manager/virtual-cluster.js';
-import { ServiceCluster } from '../../../support/services/service-cluster.js';
+} from '../../../support/manager/virtual-cluster.ts';
+import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 async function open(options: VirtualClusterOptions) {
   const sim = await VirtualCluster.open(options);

@@ -10,18 +10,18 @@ import {
   requireQueueInScope,
   requireRole,
   toCallerKey,
-} from '../../../../src/manager/shared/roles.js';
-import type { Role } from '../../../../src/model/access/credentials.js';
+} from '../../../../src/manager/shared/roles.ts';
+import type { Role } from '../../../../src/model/access/credentials.ts';
 import {
   allows,
   findDenial,
   getRestrictions,
   type RequiredRole,
   type Rights,
-} from '../../../../src/model/access/permissions.js';
-import { canSee, EVERYTHING, inScope, isWithin } from '../../../../src/model/access/scope.js';
-import { job, PROGRAM, withLinks } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/model/access/permissions.ts';
+import { canSee, EVERYTHING, inScope, isWithin } from '../../../../src/model/access/scope.ts';
+import { job, PROGRAM, withLinks } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const PEOPLE = 'metrics read submit execute operate admin';
 const ROLES = `${PEOPLE} worker manager`;

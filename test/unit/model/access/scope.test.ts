@@ -4,10 +4,10 @@
  * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../src/model/ids.js';
-import { Cluster, register, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../src/model/ids.ts';
+import { Cluster, register, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 const scope = ['work', 'team-*'];
 

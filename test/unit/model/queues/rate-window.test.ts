@@ -1,7 +1,7 @@
-import type { QueuePatch, RateBucket } from '../../../../src/model/queue.js';
-import { chargeStart, countAllowed, rateOpensAt } from '../../../../src/model/queues/rate-limit.js';
-import { draw, Fleet } from '../../../support/cluster/fleet.js';
-import t from '../../../support/exact-tap.js';
+import type { QueuePatch, RateBucket } from '../../../../src/model/queue.ts';
+import { chargeStart, countAllowed, rateOpensAt } from '../../../../src/model/queues/rate-limit.ts';
+import { draw, Fleet } from '../../../support/cluster/fleet.ts';
+import t from '../../../support/exact-tap.ts';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;

@@ -3,7 +3,7 @@
  * decides.
  */
 
-import type { AttemptOutcome, Task } from '../../../../src/model/task.js';
+import type { AttemptOutcome, Task } from '../../../../src/model/task.ts';
 import {
   attemptLimit,
   awaitsRetry,
@@ -23,9 +23,9 @@ import {
   isStuck,
   pickHints,
   STOPPED_IN_BATCH,
-} from '../../../../src/model/tasks/attempts.js';
-import { Cluster, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/model/tasks/attempts.ts';
+import { Cluster, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 const cluster = new Cluster();
 cluster.apply(submit('a', { maxAttempts: 3 }));

@@ -1,12 +1,12 @@
 /** How a thrown error is turned into structured fields, and how those fields are shown as text. */
 
-import { splitReport } from '../../../../src/manager/api/handlers/nodes/reports.js';
-import { formatErrorChain, summarizeError } from '../../../../src/model/tasks/error-text.js';
-import { parseStack } from '../../../../src/shared/v8-stack.js';
-import { describeThrown } from '../../../../src/worker/executors/describe-thrown.js';
-import { errorToOutcome } from '../../../../src/worker/executors/errors.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import t from '../../../support/exact-tap.js';
+import { splitReport } from '../../../../src/manager/api/handlers/nodes/reports.ts';
+import { formatErrorChain, summarizeError } from '../../../../src/model/tasks/error-text.ts';
+import { parseStack } from '../../../../src/shared/v8-stack.ts';
+import { describeThrown } from '../../../../src/worker/executors/describe-thrown.ts';
+import { errorToOutcome } from '../../../../src/worker/executors/errors.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import t from '../../../support/exact-tap.ts';
 
 const withStack = <Thrown extends Error>(error: Thrown, ...calls: string[]): Thrown =>
   Object.assign(error, { stack: [String(error), ...calls].join('\n    at ') });

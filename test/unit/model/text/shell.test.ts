@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { shell } from '../../../../src/model/text/shell.js';
-import { sanitize } from '../../../../src/terminal/text.js';
-import t from '../../../support/exact-tap.js';
+import { shell } from '../../../../src/model/text/shell.ts';
+import { sanitize } from '../../../../src/terminal/text.ts';
+import t from '../../../support/exact-tap.ts';
 
 const skip = process.platform === 'win32' && 'it needs a POSIX shell';
 

@@ -7,8 +7,8 @@ import {
   RawNumber,
   stringifyJson,
   toBigInt,
-} from '../../../../src/model/util/json-numbers.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/model/util/json-numbers.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** 2 ** 53 + 1, the first integer that a double cannot hold. */
 const LARGE = '9007199254740993';

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
-import { compactJson, readFieldText } from '../../../../src/model/util/json-text.js';
-import t from '../../../support/exact-tap.js';
+import { compactJson, readFieldText } from '../../../../src/model/util/json-text.ts';
+import t from '../../../support/exact-tap.ts';
 
 t.test('a field keeps its keys and numbers, and its strings get one spelling', async (t) => {
   const line = String.raw`{"value":1, "a":{"value":2}, "\u0076alue" : {"42": 1.0, "7": "s\u00e9\/ }\\"} ,"b":3}`;

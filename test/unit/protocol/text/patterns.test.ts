@@ -1,6 +1,6 @@
-import { contracts } from '../../../../src/protocol/http.js';
-import { describePattern } from '../../../../src/protocol/text/patterns.js';
-import t from '../../../support/exact-tap.js';
+import { contracts } from '../../../../src/protocol/http.ts';
+import { describePattern } from '../../../../src/protocol/text/patterns.ts';
+import t from '../../../support/exact-tap.ts';
 
 function listPatterns(schema: unknown): string[] {
   if (typeof schema !== 'object' || schema === null) return [];

@@ -1,14 +1,14 @@
 /** What users see of a probation: the states of its handlers, and the words that describe them. */
 
-import type { HandlerProbationView as Handler } from '../../../../src/protocol/schemas/probation.js';
+import type { HandlerProbationView as Handler } from '../../../../src/protocol/schemas/probation.ts';
 import {
   describeProbationWait,
   formatProbation,
   NOTHING_COMPARED,
-} from '../../../../src/protocol/text/probation.js';
-import { times } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { ERROR, NON_RETRYABLE, REPORT, Rollout } from '../../../support/probation/rollout.js';
+} from '../../../../src/protocol/text/probation.ts';
+import { times } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { ERROR, NON_RETRYABLE, REPORT, Rollout } from '../../../support/probation/rollout.ts';
 
 const describeMail = (rollout: Rollout, scope?: string[]) => rollout.describe(scope)?.handlers[0];
 

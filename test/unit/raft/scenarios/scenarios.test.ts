@@ -5,9 +5,9 @@
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../../support/exact-tap.js';
-import { packageRoot } from '../../../support/package-root.js';
-import { play } from './stage.js';
+import t from '../../../support/exact-tap.ts';
+import { packageRoot } from '../../../support/package-root.ts';
+import { play } from './stage.ts';
 
 const folder = join(packageRoot(), 'test', 'unit', 'raft', 'scenarios');
 

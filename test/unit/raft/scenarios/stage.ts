@@ -4,8 +4,8 @@ import {
   type Message,
   sameConfiguration,
   UNKNOWN_CLUSTER,
-} from '../../../../raft/index.js';
-import { messageWords } from '../../../simulation/model-check/words.js';
+} from '../../../../raft/index.ts';
+import { messageWords } from '../../../simulation/model-check/words.ts';
 import {
   type Disk,
   entry,
@@ -17,7 +17,7 @@ import {
   type Transfer,
   text,
   tm,
-} from '../../../support/raft/network.js';
+} from '../../../support/raft/network.ts';
 
 /**
  * Plays a scenario: `> command` lines of a text file, each followed by its indented output.

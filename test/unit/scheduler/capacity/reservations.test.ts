@@ -3,17 +3,17 @@
  * task is the "holder". Others may still backfill the node if they do not delay the holder.
  */
 
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../src/model/ids.js';
-import type { QueuePatch } from '../../../../src/model/queue.js';
-import type { Task } from '../../../../src/model/task.js';
-import { explain } from '../../../../src/scheduler/explain/explain.js';
-import { submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { packageRoot } from '../../../support/package-root.js';
-import { containing } from '../../../support/pattern.js';
-import { loadBuild, ReplayCluster, type Request } from '../../../support/scheduler/cluster.js';
-import { plan } from '../../../support/scheduler/plan.js';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../src/model/ids.ts';
+import type { QueuePatch } from '../../../../src/model/queue.ts';
+import type { Task } from '../../../../src/model/task.ts';
+import { explain } from '../../../../src/scheduler/explain/explain.ts';
+import { submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { packageRoot } from '../../../support/package-root.ts';
+import { containing } from '../../../support/pattern.ts';
+import { loadBuild, ReplayCluster, type Request } from '../../../support/scheduler/cluster.ts';
+import { plan } from '../../../support/scheduler/plan.ts';
 
 const build = await loadBuild(packageRoot());
 const LARGE = { resources: { slots: 4 } };

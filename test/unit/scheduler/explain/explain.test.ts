@@ -5,14 +5,14 @@
  * node has four slots, and a task is in the queue `work`. `canSee` limits a caller to some queues.
  */
 
-import { PENDING_REASONS } from '../../../../src/model/queue.js';
-import type { ExplainContext } from '../../../../src/scheduler/explain/context.js';
-import { explain } from '../../../../src/scheduler/explain/explain.js';
-import { findPendingReason } from '../../../../src/scheduler/explain/pending-reason.js';
-import { Cluster, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { slow } from '../../../support/slow.js';
+import { PENDING_REASONS } from '../../../../src/model/queue.ts';
+import type { ExplainContext } from '../../../../src/scheduler/explain/context.ts';
+import { explain } from '../../../../src/scheduler/explain/explain.ts';
+import { findPendingReason } from '../../../../src/scheduler/explain/pending-reason.ts';
+import { Cluster, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { slow } from '../../../support/slow.ts';
 
 const explainTask = (cluster: Cluster, id: string, context: Partial<ExplainContext> = {}) =>
   explain(cluster.state, cluster.task(id), { scheduler: cluster.scheduler, ...context });

@@ -6,12 +6,12 @@
  * the scheduler and returns the node of each task that it has placed.
  */
 
-import { nodeView } from '../../../../src/cluster/queries/views.js';
-import type { TaskEntry } from '../../../../src/cluster/state/state.js';
-import { nodeId, taskId } from '../../../../src/model/ids.js';
-import { explain } from '../../../../src/scheduler/explain/explain.js';
-import { bare, Cluster, register, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
+import { nodeView } from '../../../../src/cluster/queries/views.ts';
+import type { TaskEntry } from '../../../../src/cluster/state/state.ts';
+import { nodeId, taskId } from '../../../../src/model/ids.ts';
+import { explain } from '../../../../src/scheduler/explain/explain.ts';
+import { bare, Cluster, register, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
 
 t.test('explain says why a task waits, and what would help', async (t) => {
   const cluster = new Cluster();

@@ -7,17 +7,17 @@
  */
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.js';
-import type { NodeEntry, TaskEntry } from '../../../../src/cluster/state/state.js';
-import { withLinks } from '../../../../src/manager/tasks/dependencies.js';
-import type { Command, Outcome } from '../../../../src/model/command.js';
-import { nodeId, session, taskId } from '../../../../src/model/ids.js';
-import { InFlight } from '../../../../src/scheduler/in-flight/in-flight.js';
-import { Scheduler } from '../../../../src/scheduler/scheduler.js';
-import { handler, item, Replica, register, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { plan } from '../../../support/scheduler/plan.js';
-import { slow } from '../../../support/slow.js';
+import { specFromRequest } from '../../../../src/cluster/commands/tasks/spec.ts';
+import type { NodeEntry, TaskEntry } from '../../../../src/cluster/state/state.ts';
+import { withLinks } from '../../../../src/manager/tasks/dependencies.ts';
+import type { Command, Outcome } from '../../../../src/model/command.ts';
+import { nodeId, session, taskId } from '../../../../src/model/ids.ts';
+import { InFlight } from '../../../../src/scheduler/in-flight/in-flight.ts';
+import { Scheduler } from '../../../../src/scheduler/scheduler.ts';
+import { handler, item, Replica, register, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { plan } from '../../../support/scheduler/plan.ts';
+import { slow } from '../../../support/slow.ts';
 
 /** The limit for one plan. No test comes near it. */
 const MAX_PAIRS = 100;

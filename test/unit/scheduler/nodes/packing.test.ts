@@ -5,16 +5,16 @@
  * ReplayCluster is the real state and scheduler, without log, disk or network.
  */
 
-import type { NodeSpec } from '../../../../src/model/node.js';
-import t from '../../../support/exact-tap.js';
-import { packageRoot } from '../../../support/package-root.js';
+import type { NodeSpec } from '../../../../src/model/node.ts';
+import t from '../../../support/exact-tap.ts';
+import { packageRoot } from '../../../support/package-root.ts';
 import {
   gpuNode,
   loadBuild,
   ReplayCluster,
   type Request,
-} from '../../../support/scheduler/cluster.js';
-import { fill } from '../../../support/scheduler/replay.js';
+} from '../../../support/scheduler/cluster.ts';
+import { fill } from '../../../support/scheduler/replay.ts';
 
 const build = await loadBuild(packageRoot());
 const gpus = (gpu: number, cores = 0): Request => ({

@@ -4,9 +4,9 @@
  * The later tests change a schedule's `overlap`, which says whether its runs may run together.
  */
 
-import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 type Input = { name: string; ms: number; fails?: boolean };
 

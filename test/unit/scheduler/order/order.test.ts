@@ -6,18 +6,18 @@
  * A command is "in flight" if the leader has proposed it, but not yet applied it.
  */
 import assert from 'node:assert/strict';
-import type { TaskEntry } from '../../../../src/cluster/state/entries.js';
-import { findStartBlocker } from '../../../../src/cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../../../../src/cluster/state/state.js';
-import type { Command } from '../../../../src/model/command.js';
-import { nodeId, session, taskId } from '../../../../src/model/ids.js';
-import { InFlight } from '../../../../src/scheduler/in-flight/in-flight.js';
-import { drawQueueSettings } from '../../../simulation/queues/settings.js';
-import { bare, item, Replica, register, submit } from '../../../support/cluster/replicas.js';
-import t from '../../../support/exact-tap.js';
-import { plan } from '../../../support/scheduler/plan.js';
-import { SimRandom } from '../../../support/simulated/random.js';
-import { slow } from '../../../support/slow.js';
+import type { TaskEntry } from '../../../../src/cluster/state/entries.ts';
+import { findStartBlocker } from '../../../../src/cluster/state/queues/start-blockers.ts';
+import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { nodeId, session, taskId } from '../../../../src/model/ids.ts';
+import { InFlight } from '../../../../src/scheduler/in-flight/in-flight.ts';
+import { drawQueueSettings } from '../../../simulation/queues/settings.ts';
+import { bare, item, Replica, register, submit } from '../../../support/cluster/replicas.ts';
+import t from '../../../support/exact-tap.ts';
+import { plan } from '../../../support/scheduler/plan.ts';
+import { SimRandom } from '../../../support/simulated/random.ts';
+import { slow } from '../../../support/slow.ts';
 
 const NODE = nodeId('n');
 const SLOTS = 6;

@@ -1,15 +1,15 @@
 /** Which queue gets the starts of a shared limit, with the real `apply` and scheduler. */
 
-import type { SpecRequest } from '../../../../src/cluster/commands/tasks/spec.js';
-import type { Command } from '../../../../src/model/command.js';
-import type { QueuePatch } from '../../../../src/model/queue.js';
-import { InFlight } from '../../../../src/scheduler/in-flight/in-flight.js';
-import { Scheduler } from '../../../../src/scheduler/scheduler.js';
-import { bare, item, register, submit } from '../../../support/cluster/replicas.js';
-import { Story, setQueue } from '../../../support/cluster/story.js';
-import t from '../../../support/exact-tap.js';
-import { checkNamedQueues } from '../../../support/invariants/queues.js';
-import { plan } from '../../../support/scheduler/plan.js';
+import type { SpecRequest } from '../../../../src/cluster/commands/tasks/spec.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import type { QueuePatch } from '../../../../src/model/queue.ts';
+import { InFlight } from '../../../../src/scheduler/in-flight/in-flight.ts';
+import { Scheduler } from '../../../../src/scheduler/scheduler.ts';
+import { bare, item, register, submit } from '../../../support/cluster/replicas.ts';
+import { Story, setQueue } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
+import { checkNamedQueues } from '../../../support/invariants/queues.ts';
+import { plan } from '../../../support/scheduler/plan.ts';
 
 const STEP_MS = 50;
 const perSecond = (max: number, burst: number | null = null) => ({ max, per: 1000, burst });

@@ -1,7 +1,7 @@
 /** How the instances of a replicated service are started, scaled and replaced. */
 
-import { planService } from '../../../../src/scheduler/services/reconcile.js';
-import t from '../../../support/exact-tap.js';
+import { planService } from '../../../../src/scheduler/services/reconcile.ts';
+import t from '../../../support/exact-tap.ts';
 import {
   EXCLUSIVE,
   GLOBAL,
@@ -14,8 +14,8 @@ import {
   serving,
   slots,
   writer,
-} from '../../../support/services/definitions.js';
-import { SECOND, StateCluster, UPDATE } from '../../../support/services/state-cluster.js';
+} from '../../../support/services/definitions.ts';
+import { SECOND, StateCluster, UPDATE } from '../../../support/services/state-cluster.ts';
 
 t.test('an update starts one instance, and stops an old one when that is available', async (t) => {
   const cluster = await serving([4], program('v1', replicas(2)));

@@ -1,7 +1,7 @@
 /** One tenant is paused, resumed or limited, and the other tenants of the queue do not notice. */
-import { type Handlers, PostponeError } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { type Handlers, PostponeError } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const START = Date.parse('2030-01-01T00:00:00Z');
 

@@ -1,8 +1,8 @@
 /** What a user sees of queues that share a limit. */
 
-import { PostponeError } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { PostponeError } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const SHARER = { limitedBy: 'ses' };
 

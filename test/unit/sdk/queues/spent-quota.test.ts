@@ -1,8 +1,8 @@
 /** What a user is told about a task behind a long rate limit. */
 
-import type { QueueOptions } from '../../../../src/protocol/schemas/queues.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import type { QueueOptions } from '../../../../src/protocol/schemas/queues.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const QUOTA = { max: 5, per: '1h' };
 const NOW = Date.parse('2027-01-04T00:00:00Z');

@@ -1,7 +1,7 @@
 /** The rules of docs/guides/steps.md#versioning-changing-code-while-tasks-run. */
 import { z } from 'zod';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { raise, start } from '../../../support/sdk/step-cluster.js';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { raise, start } from '../../../support/sdk/step-cluster.ts';
 
 /** Deploys each schema for one run of the same task, and returns the input that each run has got. */
 async function listInputs(t: Test, input: unknown, ...schemas: z.ZodType[]): Promise<unknown[]> {

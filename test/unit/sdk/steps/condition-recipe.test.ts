@@ -1,9 +1,9 @@
 /** The recipe "Waiting for a condition" of docs/guides/steps.md, as it is printed there. */
 import { transformSync } from 'esbuild';
-import { defineHandlers } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import { BLOCKS } from '../../../support/e2e/pages.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { defineHandlers } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import { BLOCKS } from '../../../support/e2e/pages.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const recipe = BLOCKS.find(({ heading }) => heading === 'Waiting for a condition')?.text ?? '';
 const { code } = transformSync(recipe, { loader: 'ts' });

@@ -1,10 +1,10 @@
 /** `context.emit` in handlers without steps. streams.test.ts explains the helpers. */
-import { batched, type Handler, NonRetryableError } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { createGate } from '../../../support/sdk/contract.js';
-import { hang, start } from '../../../support/sdk/step-cluster.js';
-import { take } from '../../../support/sdk/stream-events.js';
-import { slow } from '../../../support/slow.js';
+import { batched, type Handler, NonRetryableError } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { createGate } from '../../../support/sdk/contract.ts';
+import { hang, start } from '../../../support/sdk/step-cluster.ts';
+import { take } from '../../../support/sdk/stream-events.ts';
+import { slow } from '../../../support/slow.ts';
 
 t.test('all chunks are stored before the result, and later chunks are ignored', async (t) => {
   const { client, submit, outcomeAfter } = await start(t);

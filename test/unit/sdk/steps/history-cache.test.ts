@@ -1,7 +1,7 @@
 /** A worker caches the history of a task (its stored steps), and fetches only the new entries. */
-import type { HistoryEntry } from '../../../../src/model/steps/history.js';
-import { ResultCache } from '../../../../src/worker/tasks/result-cache.js';
-import t from '../../../support/exact-tap.js';
+import type { HistoryEntry } from '../../../../src/model/steps/history.ts';
+import { ResultCache } from '../../../../src/worker/tasks/result-cache.ts';
+import t from '../../../support/exact-tap.ts';
 
 t.test('a worker fetches each entry of a history once, until it registers again', async (t) => {
   const cache = new ResultCache();

@@ -4,12 +4,12 @@ import type {
   Handler,
   HandlerContext,
   StepContext,
-} from '../../../../src/index.js';
-import { RULES } from '../../../../src/model/versions.js';
-import t from '../../../support/exact-tap.js';
-import { start } from '../../../support/sdk/step-cluster.js';
-import { take } from '../../../support/sdk/stream-events.js';
-import { TaskDriver } from '../../../support/worker/kept-runs.js';
+} from '../../../../src/index.ts';
+import { RULES } from '../../../../src/model/versions.ts';
+import t from '../../../support/exact-tap.ts';
+import { start } from '../../../support/sdk/step-cluster.ts';
+import { take } from '../../../support/sdk/stream-events.ts';
+import { TaskDriver } from '../../../support/worker/kept-runs.ts';
 
 type Emitter = Pick<StepContext, 'emit' | 'attempt' | 'signal'>;
 type Loop = (context: HandlerContext, emitter: Emitter) => Promise<void>;

@@ -1,11 +1,11 @@
 /** Names such as `fetch ${url}`, under the cluster versions 10 and 11. */
 import { createHash } from 'node:crypto';
-import type { Handler, HandlerContext } from '../../../../src/index.js';
-import { Replica } from '../../../../src/manager/replica/replica.js';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import { toUndoName } from '../../../../src/worker/executors/handler/steps/requests.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import type { Handler, HandlerContext } from '../../../../src/index.ts';
+import { Replica } from '../../../../src/manager/replica/replica.ts';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import { toUndoName } from '../../../../src/worker/executors/handler/steps/requests.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const LONG = `fetch https://example.com/?q=${'x'.repeat(2000)}`;
 const hash = (name: string): string => createHash('sha256').update(name).digest('hex');

@@ -6,9 +6,9 @@
  * timer, of which the engine knows nothing.
  */
 
-import { type Handler, type Middleware, withMiddleware } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { type Handler, type Middleware, withMiddleware } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 /** The time at which the virtual clock starts. */
 const START = 2e12;

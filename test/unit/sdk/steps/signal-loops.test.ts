@@ -4,9 +4,9 @@
  * `continueAsNew(input)` restarts a handler with an empty history. Most handlers here use that
  * input to count their rounds.
  */
-import { type HandlerContext, type Handlers, withMiddleware } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { type HandlerContext, type Handlers, withMiddleware } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 type Run = (input: number, context: HandlerContext) => unknown;
 

@@ -6,11 +6,11 @@ import {
   type Handlers,
   NonRetryableError,
   withMiddleware,
-} from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { containing } from '../../../support/pattern.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { containing } from '../../../support/pattern.ts';
+import { slow } from '../../../support/slow.ts';
 
 /** The time at which the virtual clock starts. */
 const START = 2e12;

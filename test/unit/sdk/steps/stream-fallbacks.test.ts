@@ -1,9 +1,9 @@
 /** What happens to the chunks of a step that has failed for good. streams.test.ts explains the helpers. */
-import { type Handler, NonRetryableError, type StepContext } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { createGate } from '../../../support/sdk/contract.js';
-import { hang, ONCE, start } from '../../../support/sdk/step-cluster.js';
-import { take } from '../../../support/sdk/stream-events.js';
+import { type Handler, NonRetryableError, type StepContext } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { createGate } from '../../../support/sdk/contract.ts';
+import { hang, ONCE, start } from '../../../support/sdk/step-cluster.ts';
+import { take } from '../../../support/sdk/stream-events.ts';
 
 function breakOff({ emit }: StepContext): never {
   emit('half');

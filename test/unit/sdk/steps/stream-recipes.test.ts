@@ -1,9 +1,9 @@
 /** The handlers and the reader of docs/guides/streams.md, as they are printed there. */
 import { transformSync } from 'esbuild';
-import { defineHandlers } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import { BLOCKS } from '../../../support/e2e/pages.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { defineHandlers } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import { BLOCKS } from '../../../support/e2e/pages.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 function compile(title: string): string {
   const block = BLOCKS.find(

@@ -13,12 +13,12 @@ import {
   NonRetryableError,
   type StepContext,
   type StreamEvent,
-} from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { createGate } from '../../../support/sdk/contract.js';
-import { hang, ONCE, start } from '../../../support/sdk/step-cluster.js';
-import { take } from '../../../support/sdk/stream-events.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { createGate } from '../../../support/sdk/contract.ts';
+import { hang, ONCE, start } from '../../../support/sdk/step-cluster.ts';
+import { take } from '../../../support/sdk/stream-events.ts';
+import { slow } from '../../../support/slow.ts';
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, index) => index);
 

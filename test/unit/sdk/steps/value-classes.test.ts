@@ -1,9 +1,9 @@
 /** What a step's value loses must fail the task when it is used, and do no harm otherwise. */
 import { isDeepStrictEqual, types } from 'node:util';
 import { z } from 'zod';
-import type { Handler } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
+import type { Handler } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
 
 class Verdict {}
 class Approved extends Verdict {}

@@ -6,10 +6,10 @@ import {
   RetryAfterError,
   type TaskRequest,
   withMiddleware,
-} from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+} from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 interface Row {
   readonly id: number;

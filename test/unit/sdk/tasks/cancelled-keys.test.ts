@@ -1,7 +1,7 @@
 /** A submit that is acknowledged while an earlier task is being cancelled must get its work done. */
-import { SkipError } from '../../../../src/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { raise, start } from '../../../support/sdk/step-cluster.js';
+import { SkipError } from '../../../../src/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { raise, start } from '../../../support/sdk/step-cluster.ts';
 
 const unique = { key: 'k', onConflict: 'ignore' } as const;
 const run = (input: string) => ({ type: 'handler', name: 'main', input }) as const;

@@ -1,7 +1,7 @@
 /** Error groups through the SDK, a manager and workers. */
 
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t from '../../../support/exact-tap.js';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t from '../../../support/exact-tap.ts';
 
 function deliver({ status, to }: { status: number; to: string }): never {
   throw Object.assign(new Error(`not delivered to ${to}`), { response: { status } });

@@ -1,7 +1,7 @@
 /** A caller of `run` who gives up cancels the task, unless somebody else has submitted it too. */
-import type { ClientMiddleware } from '../../../../src/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { start } from '../../../support/sdk/step-cluster.js';
+import type { ClientMiddleware } from '../../../../src/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { start } from '../../../support/sdk/step-cluster.ts';
 
 /** Sends each submit twice, as the client does when a response is lost. */
 const repeatRequest: ClientMiddleware = (task, next) => next(task).then(() => next(task));

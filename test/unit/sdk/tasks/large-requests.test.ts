@@ -1,6 +1,6 @@
 /** Requests that are larger than a task or a reason may be. */
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const MIB = 1 << 20;
 

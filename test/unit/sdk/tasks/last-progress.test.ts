@@ -1,7 +1,7 @@
 /** A task keeps the last progress of its handler, however the attempt ends. */
-import { SkipError } from '../../../../src/index.js';
-import t from '../../../support/exact-tap.js';
-import { ONCE, raise, start } from '../../../support/sdk/step-cluster.js';
+import { SkipError } from '../../../../src/index.ts';
+import t from '../../../support/exact-tap.ts';
+import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
 
 interface Ending {
   /** The state in which the task must end. */

@@ -1,7 +1,7 @@
 /** Values that JSON.stringify would garble are converted or refused, in handlers and in steps. */
-import type { HandlerContext } from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import type { HandlerContext } from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 async function start<Value>(t: Test, body: () => Value) {
   const cluster = await createTestCluster({

@@ -1,8 +1,8 @@
 /** What the handler of a preempted task, the "victim", sees on a real worker with one slot. */
 import { once } from 'node:events';
-import type { HandlerContext, StoppedError } from '../../../../src/index.js';
-import { createTestCluster, type TestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import type { HandlerContext, StoppedError } from '../../../../src/index.ts';
+import { createTestCluster, type TestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 /**
  * Runs `batch` with a stop timeout of 10 s, and submits an urgent task after a minute. Five minutes

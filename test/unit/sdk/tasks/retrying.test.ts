@@ -1,11 +1,11 @@
 /** What an operator sees of tasks that keep failing, with real handlers in virtual time. */
 
-import type { TaskFilter } from '../../../../src/client/task-calls.js';
-import type { Handlers } from '../../../../src/protocol/handlers.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import { PostponeError } from '../../../../src/worker/executors/errors.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { slow } from '../../../support/slow.js';
+import type { TaskFilter } from '../../../../src/client/task-calls.ts';
+import type { Handlers } from '../../../../src/protocol/handlers.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import { PostponeError } from '../../../../src/worker/executors/errors.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { slow } from '../../../support/slow.ts';
 
 /** The options of docs/guides/frameworks.md#webhooks. */
 const DELIVERY = { timeout: '30s', maxAttempts: 10, backoff: { delay: '10s', maxDelay: '1h' } };

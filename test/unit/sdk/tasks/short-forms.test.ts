@@ -4,9 +4,9 @@ import {
   defineHandlers,
   type QuorateClient,
   type TasksRejectedError,
-} from '../../../../src/index.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+} from '../../../../src/index.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const handlers = defineHandlers({
   double: { input: z.number(), run: (input) => 2 * input },

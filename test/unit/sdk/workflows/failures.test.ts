@@ -4,10 +4,10 @@
  * The member `a` of the workflow `w` has the id `w:a`, and element 1 of the array `a` is `a:1`.
  */
 
-import { defineHandlers, type HandlerContext, SkipError } from '../../../../src/index.js';
-import type { WorkflowRequest } from '../../../../src/protocol/schemas/workflows.js';
-import { createTestCluster, type TestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { defineHandlers, type HandlerContext, SkipError } from '../../../../src/index.ts';
+import type { WorkflowRequest } from '../../../../src/protocol/schemas/workflows.ts';
+import { createTestCluster, type TestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 /** The time at which the virtual clock starts. */
 const START = 2e12;

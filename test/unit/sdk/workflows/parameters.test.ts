@@ -6,10 +6,10 @@ import {
   NonRetryableError,
   type QuorateError,
   type TaskRequest,
-} from '../../../../src/index.js';
-import { fillRun } from '../../../../src/model/workflow-parameters.js';
-import { createTestCluster } from '../../../../src/testing/index.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+} from '../../../../src/index.ts';
+import { fillRun } from '../../../../src/model/workflow-parameters.ts';
+import { createTestCluster } from '../../../../src/testing/index.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 async function start(t: Test) {
   const failing = new Set<string>();

@@ -4,15 +4,15 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { toRecipient } from '../../../../src/backups/keys.js';
-import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
-import type { Clock } from '../../../../src/shared/clock.js';
-import { extractArchive, readArchive } from '../../../../src/worker/backups/archive.js';
-import { backUp } from '../../../../src/worker/backups/backup.js';
-import type { VolumeTaskContext } from '../../../../src/worker/backups/context.js';
-import { withIdleTimeout } from '../../../../src/worker/backups/idle-timeout.js';
-import { AttemptOutput } from '../../../../src/worker/executors/output.js';
-import t, { type Test } from '../../../support/exact-tap.js';
+import { toRecipient } from '../../../../src/backups/keys.ts';
+import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.ts';
+import type { Clock } from '../../../../src/shared/clock.ts';
+import { extractArchive, readArchive } from '../../../../src/worker/backups/archive.ts';
+import { backUp } from '../../../../src/worker/backups/backup.ts';
+import type { VolumeTaskContext } from '../../../../src/worker/backups/context.ts';
+import { withIdleTimeout } from '../../../../src/worker/backups/idle-timeout.ts';
+import { AttemptOutput } from '../../../../src/worker/executors/output.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 
 const skip = !spawnSync('tar', ['--version']).stdout?.includes('GNU') && 'GNU tar is not installed';
 

@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
-import { refuseRecreatedPaths } from '../../../../src/worker/backups/isolation.js';
-import { openSandbox } from '../../../../src/worker/backups/sandbox.js';
-import { temporary } from '../../../support/e2e/cluster.js';
-import t from '../../../support/exact-tap.js';
+import { refuseRecreatedPaths } from '../../../../src/worker/backups/isolation.ts';
+import { openSandbox } from '../../../../src/worker/backups/sandbox.ts';
+import { temporary } from '../../../support/e2e/cluster.ts';
+import t from '../../../support/exact-tap.ts';
 
 const skip =
   spawnSync('unshare', ['--mount', '--net', 'true']).status !== 0 &&

@@ -1,15 +1,15 @@
 /** The wait for the ports of a container that loads a dump. e2e/backups has whole restores. */
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
-import type { VolumeTaskContext } from '../../../../src/worker/backups/context.js';
-import { waitingForPorts } from '../../../../src/worker/backups/temporary-ports.js';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
+import type { VolumeTaskContext } from '../../../../src/worker/backups/context.ts';
+import { waitingForPorts } from '../../../../src/worker/backups/temporary-ports.ts';
 import type {
   CommandRunner,
   Executor,
   ExecutorHooks,
   RunningAttempt,
-} from '../../../../src/worker/executors/executor.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+} from '../../../../src/worker/executors/executor.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 t.test('a container that never lists its ports delays its checks for 30 s', async (t) => {
   const clock = new ManualClock();

@@ -7,17 +7,17 @@
  * `settle` lets the fake sockets open.
  */
 
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.js';
+import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
 import type {
   FromWorker,
   LeaderInfo,
   SocketEvents,
-} from '../../../../src/protocol/worker-messages.js';
-import { ManagerConnections } from '../../../../src/worker/connection/manager-connections.js';
-import type { ConnectionEvent } from '../../../../src/worker/connection/messages.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { seededRandom } from '../../../support/seeded-random.js';
+} from '../../../../src/protocol/worker-messages.ts';
+import { ManagerConnections } from '../../../../src/worker/connection/manager-connections.ts';
+import type { ConnectionEvent } from '../../../../src/worker/connection/messages.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { seededRandom } from '../../../support/seeded-random.ts';
 
 const A = 'http://a:1';
 const B = 'http://b:1';

@@ -6,13 +6,13 @@
  * `claimThrough(epoch)` claims all attempts up to that epoch, and returns the highest earlier
  * claim. The tests act as the main thread, and the guard belongs to the connection thread.
  */
-import { PrefetchGuard } from '../../../../src/worker/connection/prefetch-guard.js';
-import { PrefetchClaims } from '../../../../src/worker/shared/prefetch-claims.js';
-import type { Attempt } from '../../../../src/worker/tasks/attempt.js';
-import { PrefetchedAttempts } from '../../../../src/worker/tasks/prefetched.js';
-import { Outbox } from '../../../../src/worker/tasks/reports.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+import { PrefetchGuard } from '../../../../src/worker/connection/prefetch-guard.ts';
+import { PrefetchClaims } from '../../../../src/worker/shared/prefetch-claims.ts';
+import type { Attempt } from '../../../../src/worker/tasks/attempt.ts';
+import { PrefetchedAttempts } from '../../../../src/worker/tasks/prefetched.ts';
+import { Outbox } from '../../../../src/worker/tasks/reports.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 function open() {
   const clock = new ManualClock();

@@ -5,21 +5,21 @@
  */
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../../src/model/task.js';
-import type { HandlerContext, Handlers } from '../../../../src/protocol/handlers.js';
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import { type Logger, silentLogger } from '../../../../src/shared/logger.js';
-import { StoppedError } from '../../../../src/worker/executors/errors.js';
-import { ExecExecutor } from '../../../../src/worker/executors/exec/exec.js';
-import type { ExecutorHooks } from '../../../../src/worker/executors/executor.js';
-import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.js';
-import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.js';
-import { AttemptOutput, OUTPUT_BYTES } from '../../../../src/worker/executors/output.js';
-import { MAX_SEGMENTS, OutputRing } from '../../../../src/worker/executors/output-ring.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { folder } from '../../../support/worker/programs.js';
+import { RUN_OPTIONS } from '../../../../src/model/task.ts';
+import type { HandlerContext, Handlers } from '../../../../src/protocol/handlers.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import { type Logger, silentLogger } from '../../../../src/shared/logger.ts';
+import { StoppedError } from '../../../../src/worker/executors/errors.ts';
+import { ExecExecutor } from '../../../../src/worker/executors/exec/exec.ts';
+import type { ExecutorHooks } from '../../../../src/worker/executors/executor.ts';
+import { getCurrentOwner } from '../../../../src/worker/executors/handler/current-attempt.ts';
+import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.ts';
+import { AttemptOutput, OUTPUT_BYTES } from '../../../../src/worker/executors/output.ts';
+import { MAX_SEGMENTS, OutputRing } from '../../../../src/worker/executors/output-ring.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Assignment {
   return {

@@ -2,29 +2,29 @@
  * The mask is applied to everything that an attempt sends to the leader. secret-mask.test.ts has
  * its rules.
  */
-import { type Handler, NonRetryableError } from '../../../../src/index.js';
-import type { HistoryWrite } from '../../../../src/model/steps/history.js';
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { decodeValue, expand } from '../../../../src/shared/payload.js';
-import type { Executor } from '../../../../src/worker/executors/executor.js';
+import { type Handler, NonRetryableError } from '../../../../src/index.ts';
+import type { HistoryWrite } from '../../../../src/model/steps/history.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { decodeValue, expand } from '../../../../src/shared/payload.ts';
+import type { Executor } from '../../../../src/worker/executors/executor.ts';
 import {
   createOutcome,
   type ExecutorHooks,
   finishedAttempt,
-} from '../../../../src/worker/executors/executor.js';
-import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.js';
-import { reportProgress } from '../../../../src/worker/executors/handler/progress.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import { Attempt } from '../../../../src/worker/tasks/attempt.js';
-import { type LaunchOptions, launch } from '../../../../src/worker/tasks/launch.js';
-import { TaskLogs } from '../../../../src/worker/tasks/logs.js';
-import { maskSecrets } from '../../../../src/worker/tasks/outcomes.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { containing } from '../../../support/pattern.js';
-import { assignment } from '../../../support/worker/helpers.js';
+} from '../../../../src/worker/executors/executor.ts';
+import { createHandlerExecutor } from '../../../../src/worker/executors/handler/handler.ts';
+import { reportProgress } from '../../../../src/worker/executors/handler/progress.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import { Attempt } from '../../../../src/worker/tasks/attempt.ts';
+import { type LaunchOptions, launch } from '../../../../src/worker/tasks/launch.ts';
+import { TaskLogs } from '../../../../src/worker/tasks/logs.ts';
+import { maskSecrets } from '../../../../src/worker/tasks/outcomes.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { containing } from '../../../support/pattern.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
 
 const OWN = 'secret-of-the-task';
 const OF_SERVICE = 'secret-of-the-service';

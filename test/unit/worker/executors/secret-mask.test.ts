@@ -3,11 +3,11 @@
  * secret-mask-places.test.ts checks that the mask is applied to everything that leaves a worker.
  */
 import * as fc from 'fast-check';
-import type { SerializedError } from '../../../../src/model/task.js';
-import { createOutcome } from '../../../../src/worker/executors/executor.js';
-import { WorkerOutput } from '../../../../src/worker/executors/handler/processes/worker-output.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import t from '../../../support/exact-tap.js';
+import type { SerializedError } from '../../../../src/model/task.ts';
+import { createOutcome } from '../../../../src/worker/executors/executor.ts';
+import { WorkerOutput } from '../../../../src/worker/executors/handler/processes/worker-output.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import t from '../../../support/exact-tap.ts';
 
 const LONG = 'hunter2-hunter2';
 

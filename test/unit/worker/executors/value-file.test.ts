@@ -1,18 +1,18 @@
 /** The value that a program writes to a file, and the variables that later tasks get from values. */
 import { closeSync, openSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../../src/model/task.js';
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
-import { decodeValue } from '../../../../src/shared/payload.js';
-import { AttemptOutput } from '../../../../src/worker/executors/output.js';
-import { writeResults } from '../../../../src/worker/executors/results.js';
+import { RUN_OPTIONS } from '../../../../src/model/task.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
+import { decodeValue } from '../../../../src/shared/payload.ts';
+import { AttemptOutput } from '../../../../src/worker/executors/output.ts';
+import { writeResults } from '../../../../src/worker/executors/results.ts';
 import {
   NO_VALUE,
   readValueFile,
   VALUE_FILE,
-} from '../../../../src/worker/executors/value-file.js';
-import t from '../../../support/exact-tap.js';
-import { folder, launcher } from '../../../support/worker/programs.js';
+} from '../../../../src/worker/executors/value-file.ts';
+import t from '../../../support/exact-tap.ts';
+import { folder, launcher } from '../../../support/worker/programs.ts';
 
 t.setTimeout(300_000);
 

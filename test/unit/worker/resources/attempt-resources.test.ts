@@ -10,26 +10,26 @@
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
-import type { EncodedPayload } from '../../../../src/model/tasks/payload.js';
-import { systemClock } from '../../../../src/shared/clock.js';
-import type { Logger } from '../../../../src/shared/logger.js';
-import { encodeValue } from '../../../../src/shared/payload.js';
-import { createOutcome } from '../../../../src/worker/executors/executor.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import { toEnvironment } from '../../../../src/worker/resources/attempt-resources.js';
-import { Devices } from '../../../../src/worker/resources/devices.js';
+import type { EncodedPayload } from '../../../../src/model/tasks/payload.ts';
+import { systemClock } from '../../../../src/shared/clock.ts';
+import type { Logger } from '../../../../src/shared/logger.ts';
+import { encodeValue } from '../../../../src/shared/payload.ts';
+import { createOutcome } from '../../../../src/worker/executors/executor.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import { toEnvironment } from '../../../../src/worker/resources/attempt-resources.ts';
+import { Devices } from '../../../../src/worker/resources/devices.ts';
 import {
   findGpus,
   parseGpuList,
   resolveGpuIds,
   toGpuVariables,
-} from '../../../../src/worker/resources/gpus.js';
-import { Secrets } from '../../../../src/worker/resources/secrets.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { containing } from '../../../support/pattern.js';
-import { handler, started } from '../../../support/worker/helpers.js';
-import { folder } from '../../../support/worker/programs.js';
+} from '../../../../src/worker/resources/gpus.ts';
+import { Secrets } from '../../../../src/worker/resources/secrets.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { containing } from '../../../support/pattern.ts';
+import { handler, started } from '../../../support/worker/helpers.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 

@@ -1,10 +1,10 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { totalmem } from 'node:os';
 import { join } from 'node:path';
-import { createMeter } from '../../../../src/worker/resources/meter.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { folder } from '../../../support/worker/programs.js';
+import { createMeter } from '../../../../src/worker/resources/meter.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 const MIB = 2 ** 20;
 /** The files of a group with 256 MiB and half a core, in each version. */

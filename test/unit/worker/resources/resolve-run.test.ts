@@ -2,16 +2,16 @@
 
 /** How a worker fills references, such as `${secrets.A}`, into the variables and files of a run. */
 
-import type { RunConfig } from '../../../../src/model/service.js';
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import { NO_ATTEMPT_RESOURCES } from '../../../../src/worker/resources/attempt-resources.js';
+import type { RunConfig } from '../../../../src/model/service.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import { NO_ATTEMPT_RESOURCES } from '../../../../src/worker/resources/attempt-resources.ts';
 import {
   POSITIONS_VARIABLE,
   recoverSecrets,
   resolveRun,
-} from '../../../../src/worker/resources/resolve-run.js';
-import t from '../../../support/exact-tap.js';
+} from '../../../../src/worker/resources/resolve-run.ts';
+import t from '../../../support/exact-tap.ts';
 
 /** The value of A looks like references and a replacement pattern, which must all stay as text. */
 const secretValues = { 'shop:A': "${secrets.b.c}${files.dir}$&'😀", 'shop:b.c': 'b'.repeat(1000) };

@@ -1,7 +1,7 @@
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { LogStore } from '../../../../src/worker/tasks/log-store.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock } from '../../../support/manual-clock.js';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { LogStore } from '../../../../src/worker/tasks/log-store.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
 
 t.test('a log is kept for its retention time, even if the wall clock jumps', async (t) => {
   const folder = t.testdir();

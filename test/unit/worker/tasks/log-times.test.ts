@@ -2,16 +2,16 @@
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { Writable } from 'node:stream';
-import { splitByTime } from '../../../../src/client/tasks/output.js';
-import { MAX_TIME_MARKS } from '../../../../src/model/tasks/output-times.js';
-import { type Logger, silentLogger } from '../../../../src/shared/logger.js';
-import { SecretMask } from '../../../../src/worker/executors/secret-mask.js';
-import { TaskLogs } from '../../../../src/worker/tasks/logs.js';
-import { OutputPrinter } from '../../../../src/worker/tasks/output-printer.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { assignment } from '../../../support/worker/helpers.js';
-import { folder } from '../../../support/worker/programs.js';
+import { splitByTime } from '../../../../src/client/tasks/output.ts';
+import { MAX_TIME_MARKS } from '../../../../src/model/tasks/output-times.ts';
+import { type Logger, silentLogger } from '../../../../src/shared/logger.ts';
+import { SecretMask } from '../../../../src/worker/executors/secret-mask.ts';
+import { TaskLogs } from '../../../../src/worker/tasks/logs.ts';
+import { OutputPrinter } from '../../../../src/worker/tasks/output-printer.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 function openLogs(t: Test, clock: ManualClock, directory: string, printer?: OutputPrinter) {
   const logs = new TaskLogs(clock, silentLogger, printer);

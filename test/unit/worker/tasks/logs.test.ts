@@ -6,15 +6,15 @@
  */
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { splitByStream } from '../../../../src/client/tasks/output.js';
-import type { LogResponse } from '../../../../src/protocol/schemas/logs.js';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { AttemptOutput, OUTPUT_BYTES } from '../../../../src/worker/executors/output.js';
-import { TaskLogs } from '../../../../src/worker/tasks/logs.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { assignment } from '../../../support/worker/helpers.js';
-import { folder } from '../../../support/worker/programs.js';
+import { splitByStream } from '../../../../src/client/tasks/output.ts';
+import type { LogResponse } from '../../../../src/protocol/schemas/logs.ts';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { AttemptOutput, OUTPUT_BYTES } from '../../../../src/worker/executors/output.ts';
+import { TaskLogs } from '../../../../src/worker/tasks/logs.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 const HOUR_MS = 3_600_000;
 /** The second argument of `TaskLogs.end`. By default, an attempt has succeeded. */

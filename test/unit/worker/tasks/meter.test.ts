@@ -5,16 +5,16 @@
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { MetricsPage } from '../../../../src/metrics/page.js';
-import type { Assignment } from '../../../../src/protocol/schemas/workers.js';
-import { toContainerGroup } from '../../../../src/worker/executors/docker/container-meter.js';
-import { measureGroup, type ResourceSample } from '../../../../src/worker/resources/cgroups.js';
-import { addTaskMetrics } from '../../../../src/worker/task-metrics.js';
-import { TaskMeter } from '../../../../src/worker/tasks/meter.js';
-import t from '../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../support/manual-clock.js';
-import { assignment } from '../../../support/worker/helpers.js';
-import { folder } from '../../../support/worker/programs.js';
+import { MetricsPage } from '../../../../src/metrics/page.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
+import { toContainerGroup } from '../../../../src/worker/executors/docker/container-meter.ts';
+import { measureGroup, type ResourceSample } from '../../../../src/worker/resources/cgroups.ts';
+import { addTaskMetrics } from '../../../../src/worker/task-metrics.ts';
+import { TaskMeter } from '../../../../src/worker/tasks/meter.ts';
+import t from '../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../support/manual-clock.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 const MIB = 2 ** 20;
 const program = (epoch: number, more: object = {}): Assignment => ({

@@ -5,12 +5,12 @@
  * `change`. `neverStarted` lists attempts that were cancelled before they began.
  */
 
-import { createOutcome } from '../../../../src/worker/executors/executor.js';
-import { FinishedEpochs, isOlder, reconcile } from '../../../../src/worker/tasks/reconcile.js';
-import { Outbox } from '../../../../src/worker/tasks/reports.js';
-import t from '../../../support/exact-tap.js';
-import { settle } from '../../../support/manual-clock.js';
-import { assignment } from '../../../support/worker/helpers.js';
+import { createOutcome } from '../../../../src/worker/executors/executor.ts';
+import { FinishedEpochs, isOlder, reconcile } from '../../../../src/worker/tasks/reconcile.ts';
+import { Outbox } from '../../../../src/worker/tasks/reports.ts';
+import t from '../../../support/exact-tap.ts';
+import { settle } from '../../../support/manual-clock.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
 
 /** The epochs that are running on the worker, and those that have ended there. */
 const localAttempts = (runs: number[], ended: number[] = []) => ({

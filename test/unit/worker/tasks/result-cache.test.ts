@@ -1,5 +1,5 @@
-import { ResultCache } from '../../../../src/worker/tasks/result-cache.js';
-import t from '../../../support/exact-tap.js';
+import { ResultCache } from '../../../../src/worker/tasks/result-cache.ts';
+import t from '../../../support/exact-tap.ts';
 
 t.test('a page is fetched once, until it is evicted or the cache is cleared', async (t) => {
   const cache = new ResultCache();

@@ -10,14 +10,14 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { silentLogger } from '../../../../src/shared/logger.js';
-import { createOutcome, type ExecutorHooks } from '../../../../src/worker/executors/executor.js';
-import { Volumes } from '../../../../src/worker/volumes/volumes.js';
-import t, { type Test } from '../../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../../support/linux.js';
-import { ManualClock } from '../../../support/manual-clock.js';
-import { assignment } from '../../../support/worker/helpers.js';
-import { folder } from '../../../support/worker/programs.js';
+import { silentLogger } from '../../../../src/shared/logger.ts';
+import { createOutcome, type ExecutorHooks } from '../../../../src/worker/executors/executor.ts';
+import { Volumes } from '../../../../src/worker/volumes/volumes.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../../support/linux.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+import { assignment } from '../../../support/worker/helpers.ts';
+import { folder } from '../../../support/worker/programs.ts';
 
 const DB = { name: 'db', id: 'first' };
 

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
-import { formatFirst } from '../../../../model/text/counts.js';
-import { BACKDATE_MS } from '../../../keys/certificates.js';
-import type { Replica } from '../../../replica/replica.js';
+import { formatFirst } from '../../../../model/text/counts.ts';
+import { BACKDATE_MS } from '../../../keys/certificates.ts';
+import type { Replica } from '../../../replica/replica.ts';
 
 /** A worker looks for a new CA every hour, and one of these checks may fail. */
 const WORKER_RENEWAL_MS = 2 * 3_600_000;

@@ -7,32 +7,32 @@
  */
 
 import { verify, X509Certificate } from 'node:crypto';
-import { computeFingerprint } from '../../../../client/access/fetch-ca.js';
-import type { CertificateAuthority } from '../../../../model/access/credentials.js';
-import { type FieldPath, fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { CertificateBody } from '../../../../protocol/schemas/access.js';
+import { computeFingerprint } from '../../../../client/access/fetch-ca.ts';
+import type { CertificateAuthority } from '../../../../model/access/credentials.ts';
+import { type FieldPath, fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { CertificateBody } from '../../../../protocol/schemas/access.ts';
 import {
   createCa,
   issueCertificate,
   keyFingerprint,
   parsePublicKey,
-} from '../../../keys/certificates.js';
-import { buildChain } from '../../../keys/keyring.js';
-import { isPublicKey } from '../../../keys/recovery-key.js';
-import { deriveJoinKey } from '../../../keys/token.js';
-import { parseAddressBook } from '../../../membership/address-book.js';
-import { OnePerPass } from '../../../overload/burst-throttle.js';
-import type { Replica } from '../../../replica/replica.js';
-import { tooManyCalls } from '../../../shared/errors.js';
-import { type Caller, permissionDenied } from '../../../shared/roles.js';
-import { getTrustedCas } from '../../access/client-certificate.js';
-import { toNodeKey } from '../../access/node-token.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeForRevision, proposeOrThrow } from '../propose.js';
-import { identifyCall } from '../repeated-calls.js';
-import { listOldCaUsers } from './ca-users.js';
-import { requireWorkerClaim } from './worker-claim.js';
+} from '../../../keys/certificates.ts';
+import { buildChain } from '../../../keys/keyring.ts';
+import { isPublicKey } from '../../../keys/recovery-key.ts';
+import { deriveJoinKey } from '../../../keys/token.ts';
+import { parseAddressBook } from '../../../membership/address-book.ts';
+import { OnePerPass } from '../../../overload/burst-throttle.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { tooManyCalls } from '../../../shared/errors.ts';
+import { type Caller, permissionDenied } from '../../../shared/roles.ts';
+import { getTrustedCas } from '../../access/client-certificate.ts';
+import { toNodeKey } from '../../access/node-token.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeForRevision, proposeOrThrow } from '../propose.ts';
+import { identifyCall } from '../repeated-calls.ts';
+import { listOldCaUsers } from './ca-users.ts';
+import { requireWorkerClaim } from './worker-claim.ts';
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
 const MAX_WAITING = 100;

@@ -3,30 +3,30 @@
  * from a token, has the rights of that token, and expires after a day.
  */
 
-import { revocableTokens } from '../../../../cluster/commands/nodes/owners.js';
-import { listLeftovers } from '../../../../cluster/queries/revoked-tokens.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
+import { revocableTokens } from '../../../../cluster/commands/nodes/owners.ts';
+import { listLeftovers } from '../../../../cluster/queries/revoked-tokens.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
 import {
   type JoinToken,
   MAX_TOKEN_BYTES,
   QUEUE_CONTROL_ROLES,
   type Role,
   SCOPABLE_ROLES,
-} from '../../../../model/access/credentials.js';
-import { allows } from '../../../../model/access/permissions.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { TokenView } from '../../../../protocol/schemas/access.js';
-import { newLogin, parseLogin } from '../../../keys/login.js';
-import { deriveJoinKey, newToken } from '../../../keys/token.js';
-import { formatTooEarly } from '../../../shared/errors.js';
-import { requireSize } from '../../../shared/json-size.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { getTrustedCas } from '../../access/client-certificate.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from '../propose.js';
-import { newestCaFingerprint } from './certificates.js';
+} from '../../../../model/access/credentials.ts';
+import { allows } from '../../../../model/access/permissions.ts';
+import { hasRule, RULES } from '../../../../model/versions.ts';
+import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { TokenView } from '../../../../protocol/schemas/access.ts';
+import { newLogin, parseLogin } from '../../../keys/login.ts';
+import { deriveJoinKey, newToken } from '../../../keys/token.ts';
+import { formatTooEarly } from '../../../shared/errors.ts';
+import { requireSize } from '../../../shared/json-size.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { getTrustedCas } from '../../access/client-certificate.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from '../propose.ts';
+import { newestCaFingerprint } from './certificates.ts';
 
 export function tokenHandlers({
   replica,

@@ -1,13 +1,13 @@
 /** Checks a worker's request for the name of a node, with a certificate or with a node token. */
 
-import { checkClaim, hadNode } from '../../../../cluster/commands/nodes/owners.js';
-import type { CommandOf } from '../../../../model/command.js';
-import { nodeId as toNodeId } from '../../../../model/ids.js';
-import { hasRule } from '../../../../model/versions.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { ownershipError } from '../../access/node-owners.js';
+import { checkClaim, hadNode } from '../../../../cluster/commands/nodes/owners.ts';
+import type { CommandOf } from '../../../../model/command.ts';
+import { nodeId as toNodeId } from '../../../../model/ids.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { ownershipError } from '../../access/node-owners.ts';
 
 type WorkerClaim = NonNullable<CommandOf<'issueCertificate'>['worker']>;
 

@@ -6,20 +6,20 @@ import {
   deleteBackup,
   describeBackups,
   listBackups,
-} from '../../../../backups/catalog.js';
-import { openEncrypted } from '../../../../backups/download.js';
-import type { ObjectStore } from '../../../../backups/object-store.js';
-import type { BackupRef } from '../../../../model/backups/store.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { sleep } from '../../../../shared/clock.js';
-import { listOrigins, openClusterStore, requireStore } from '../../../backups/cluster-store.js';
-import { createBackup as streamFreshBackup } from '../../../backups/create.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { implement } from '../../api.js';
-import { formatCursor, parseCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { DEFAULT_PAGE_SIZE } from '../read-consistency.js';
+} from '../../../../backups/catalog.ts';
+import { openEncrypted } from '../../../../backups/download.ts';
+import type { ObjectStore } from '../../../../backups/object-store.ts';
+import type { BackupRef } from '../../../../model/backups/store.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { sleep } from '../../../../shared/clock.ts';
+import { listOrigins, openClusterStore, requireStore } from '../../../backups/cluster-store.ts';
+import { createBackup as streamFreshBackup } from '../../../backups/create.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, parseCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { DEFAULT_PAGE_SIZE } from '../read-consistency.ts';
 
 /**
  * A follower waits 10 s for the leader by default, and should get the store's error before that.

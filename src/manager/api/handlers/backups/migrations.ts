@@ -3,14 +3,14 @@
  * versions.
  */
 
-import { listServicesOn } from '../../../../cluster/queries/backups.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { inScope, type Scope } from '../../../../model/access/scope.js';
-import type { BackupName } from '../../../../model/backups/store.js';
-import type { RestoreSource } from '../../../../model/backups/volumes.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { getVersion, type Service } from '../../../../model/service.js';
-import { shell } from '../../../../model/text/shell.js';
+import { listServicesOn } from '../../../../cluster/queries/backups.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import { inScope, type Scope } from '../../../../model/access/scope.ts';
+import type { BackupName } from '../../../../model/backups/store.ts';
+import type { RestoreSource } from '../../../../model/backups/volumes.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { getVersion, type Service } from '../../../../model/service.ts';
+import { shell } from '../../../../model/text/shell.ts';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */
 export function describeMigrations(

@@ -3,14 +3,14 @@ import {
   DEFAULT_VOLUME_BACKUP_EVERY_MS,
   type DeclaredPolicy,
   type DumpCommands,
-} from '../../../../model/backups/volumes.js';
-import { formatExactDuration } from '../../../../model/text/durations.js';
-import { fillReferences } from '../../../../model/workflow-parameters.js';
-import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { FileNames } from '../../../services/application-names.js';
-import { isInnerPath } from '../../../services/run-config.js';
-import { requireDuration } from '../../../tasks/options.js';
+} from '../../../../model/backups/volumes.ts';
+import { formatExactDuration } from '../../../../model/text/durations.ts';
+import { fillReferences } from '../../../../model/workflow-parameters.ts';
+import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.ts';
+import { fieldError } from '../../../../protocol/errors.ts';
+import type { FileNames } from '../../../services/application-names.ts';
+import { isInnerPath } from '../../../services/run-config.ts';
+import { requireDuration } from '../../../tasks/options.ts';
 
 type BackupDefinition = Exclude<VolumeDefinition['backup'], false | undefined>;
 

@@ -1,27 +1,27 @@
 /* Chooses the node of a restore, and checks that the volumes and their services can move there. */
 
-import { getInstanceLoad } from '../../../../cluster/queries/services/services.js';
-import { describeForeign, hasForeign } from '../../../../cluster/queries/volumes.js';
-import { canEverFit, fitsLoad } from '../../../../cluster/state/nodes/placement.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import { getDumpCommands } from '../../../../model/backups/volumes.js';
-import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
+import { getInstanceLoad } from '../../../../cluster/queries/services/services.ts';
+import { describeForeign, hasForeign } from '../../../../cluster/queries/volumes.ts';
+import { canEverFit, fitsLoad } from '../../../../cluster/state/nodes/placement.ts';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import { getDumpCommands } from '../../../../model/backups/volumes.ts';
+import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.ts';
 import {
   asRunning,
   getDataNodeIds,
   getVersion,
   type Service,
   toInstanceSpec,
-} from '../../../../model/service.js';
-import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/task.js';
-import { withOptions } from '../../../../model/tasks/spec.js';
-import { shell } from '../../../../model/text/shell.js';
-import { isOwnWorker } from '../../../../model/worker-features.js';
-import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireLeadership, requireNode } from '../read-consistency.js';
-import { cannotRestore, type PlannedVolume } from './restore-sources.js';
+} from '../../../../model/service.ts';
+import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/task.ts';
+import { withOptions } from '../../../../model/tasks/spec.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { isOwnWorker } from '../../../../model/worker-features.ts';
+import { describeMisfit } from '../../../../scheduler/services/obstacles.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { requireLeadership, requireNode } from '../read-consistency.ts';
+import { cannotRestore, type PlannedVolume } from './restore-sources.ts';
 
 const BYTES_PER_MIB = 2 ** 20;
 

@@ -5,17 +5,17 @@
  * service also mounts `uploads`, which was on node a too. The plan will then restore both volumes
  * on b, each from its own backup, and will stop every service that mounts either volume.
  */
-import { listBackups } from '../../../../backups/catalog.js';
-import type { ObjectStore } from '../../../../backups/object-store.js';
-import { listRestoredTogether, listServicesOn } from '../../../../cluster/queries/backups.js';
-import { findCopy, isHome } from '../../../../cluster/queries/volumes.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import type { NodeId } from '../../../../model/ids.js';
-import { shell } from '../../../../model/text/shell.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
+import { listBackups } from '../../../../backups/catalog.ts';
+import type { ObjectStore } from '../../../../backups/object-store.ts';
+import { listRestoredTogether, listServicesOn } from '../../../../cluster/queries/backups.ts';
+import { findCopy, isHome } from '../../../../cluster/queries/volumes.ts';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import type { NodeId } from '../../../../model/ids.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
 import {
   checkFreeSpace,
   checkServiceFits,
@@ -23,8 +23,8 @@ import {
   chooseNode,
   describeHeldApplications,
   planTemporaryInstances,
-} from './restore-node.js';
-import { type PlannedVolume, planVolume } from './restore-sources.js';
+} from './restore-node.ts';
+import { type PlannedVolume, planVolume } from './restore-sources.ts';
 
 interface PlanRequest {
   /** The volume that the user has asked for. */

@@ -4,33 +4,33 @@ import {
   describeBackup,
   listBackups,
   readManifest,
-} from '../../../../backups/catalog.js';
-import { backupDamaged } from '../../../../backups/errors.js';
-import { hasCommandChanged } from '../../../../backups/fingerprints.js';
-import type { ObjectStore } from '../../../../backups/object-store.js';
-import { findLastingCollapse, selectEarlier } from '../../../../backups/shrunken-backups.js';
-import { listWrittenBy } from '../../../../cluster/queries/backups.js';
-import { findVolumeProblem } from '../../../../cluster/queries/volumes.js';
-import type { Scope } from '../../../../model/access/scope.js';
+} from '../../../../backups/catalog.ts';
+import { backupDamaged } from '../../../../backups/errors.ts';
+import { hasCommandChanged } from '../../../../backups/fingerprints.ts';
+import type { ObjectStore } from '../../../../backups/object-store.ts';
+import { findLastingCollapse, selectEarlier } from '../../../../backups/shrunken-backups.ts';
+import { listWrittenBy } from '../../../../cluster/queries/backups.ts';
+import { findVolumeProblem } from '../../../../cluster/queries/volumes.ts';
+import type { Scope } from '../../../../model/access/scope.ts';
 import type {
   BackupManifest,
   BackupRef,
   Collapse,
   StoredBackup,
-} from '../../../../model/backups/store.js';
+} from '../../../../model/backups/store.ts';
 import {
   getDumpCommands,
   hasOptedOut,
   VOLUME_CONTENTS,
   type VolumeContent,
-} from '../../../../model/backups/volumes.js';
-import type { NodeId } from '../../../../model/ids.js';
-import { shell } from '../../../../model/text/shell.js';
-import { must } from '../../../../model/util/invariant.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { listOrigins, storeNotSet } from '../../../backups/cluster-store.js';
-import type { Replica } from '../../../replica/replica.js';
-import { describeMigrations } from './migrations.js';
+} from '../../../../model/backups/volumes.ts';
+import type { NodeId } from '../../../../model/ids.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { must } from '../../../../model/util/invariant.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { listOrigins, storeNotSet } from '../../../backups/cluster-store.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { describeMigrations } from './migrations.ts';
 
 export interface SourceRequest {
   readonly replica: Replica;

@@ -7,12 +7,12 @@
  * backups.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { requirePermanent } from '../../../../backups/credentials.js';
-import { toRecipient } from '../../../../backups/keys.js';
-import type { ObjectStore } from '../../../../backups/object-store.js';
-import { probeStore } from '../../../../backups/probe.js';
-import { checkAddress, openStore } from '../../../../backups/store.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
+import { requirePermanent } from '../../../../backups/credentials.ts';
+import { toRecipient } from '../../../../backups/keys.ts';
+import type { ObjectStore } from '../../../../backups/object-store.ts';
+import { probeStore } from '../../../../backups/probe.ts';
+import { checkAddress, openStore } from '../../../../backups/store.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
 import {
   type BackupStore,
   DEFAULT_BACKUP_EVERY_MS,
@@ -21,21 +21,21 @@ import {
   formatStore,
   isSamePlace,
   type StoreSettings,
-} from '../../../../model/backups/store.js';
+} from '../../../../model/backups/store.ts';
 import type {
   BackupStoreResponse,
   BackupStoreView,
-} from '../../../../protocol/backups/store-schemas.js';
-import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { BodyOf } from '../../../../protocol/http.js';
-import { listOrigins } from '../../../backups/cluster-store.js';
-import { isPublicKey } from '../../../keys/recovery-key.js';
-import { hasJoined } from '../../../membership/address-book.js';
-import type { Caller } from '../../../shared/roles.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
+} from '../../../../protocol/backups/store-schemas.ts';
+import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { BodyOf } from '../../../../protocol/http.ts';
+import { listOrigins } from '../../../backups/cluster-store.ts';
+import { isPublicKey } from '../../../keys/recovery-key.ts';
+import { hasJoined } from '../../../membership/address-book.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
 
 /** A follower waits 10 s for the leader by default, and the probes must end before that. */
 const PROBE_MS = 7000;

@@ -15,26 +15,26 @@
  * The file of another role is still applied, but with the longer retention and a warning.
  */
 
-import { listVolumes } from '../../../../cluster/commands/deployments/manifest-parts.js';
-import { listWritingServices } from '../../../../cluster/queries/backups.js';
-import { isSame } from '../../../../cluster/queries/services/services.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { DEFAULT_RETENTION, type Retention } from '../../../../model/backups/store.js';
+import { listVolumes } from '../../../../cluster/commands/deployments/manifest-parts.ts';
+import { listWritingServices } from '../../../../cluster/queries/backups.ts';
+import { isSame } from '../../../../cluster/queries/services/services.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import { DEFAULT_RETENTION, type Retention } from '../../../../model/backups/store.ts';
 import {
   type DeclaredPolicy,
   getDumpCommands,
   hasOptedOut,
   isUndeclared,
-} from '../../../../model/backups/volumes.js';
-import type { ManifestPart } from '../../../../model/command.js';
-import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
-import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { Manifest } from '../../../../protocol/schemas/services.js';
-import type { FileNames } from '../../../services/application-names.js';
-import { type Change, diff } from '../../../services/diff.js';
-import { type Caller, requireRole } from '../../../shared/roles.js';
-import { checkDumpCommands, parsePolicy, toFileFields } from './parse-policy.js';
+} from '../../../../model/backups/volumes.ts';
+import type { ManifestPart } from '../../../../model/command.ts';
+import { toVolumeReference, volumesOf } from '../../../../model/volume.ts';
+import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.ts';
+import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { Manifest } from '../../../../protocol/schemas/services.ts';
+import type { FileNames } from '../../../services/application-names.ts';
+import { type Change, diff } from '../../../services/diff.ts';
+import { type Caller, requireRole } from '../../../shared/roles.ts';
+import { checkDumpCommands, parsePolicy, toFileFields } from './parse-policy.ts';
 
 /** The file that is being applied. */
 interface AppliedFile {

@@ -13,25 +13,25 @@
  * ending `upload` marks an unfinished upload.
  */
 
-import { toFingerprints } from '../../../../backups/fingerprints.js';
-import { toRecipient } from '../../../../backups/keys.js';
-import { createBackupName, toKey } from '../../../../backups/layout.js';
-import type { ObjectStore } from '../../../../backups/object-store.js';
-import { prune } from '../../../../backups/retention.js';
-import { findLastingCollapse, listCollapses } from '../../../../backups/shrunken-backups.js';
-import { beginUpload, writeManifest } from '../../../../backups/upload.js';
+import { toFingerprints } from '../../../../backups/fingerprints.ts';
+import { toRecipient } from '../../../../backups/keys.ts';
+import { createBackupName, toKey } from '../../../../backups/layout.ts';
+import type { ObjectStore } from '../../../../backups/object-store.ts';
+import { prune } from '../../../../backups/retention.ts';
+import { findLastingCollapse, listCollapses } from '../../../../backups/shrunken-backups.ts';
+import { beginUpload, writeManifest } from '../../../../backups/upload.ts';
 import {
   listAttemptsOn,
   listTaskRecords,
   listWritingServices,
   listWrittenBy,
-} from '../../../../cluster/queries/backups.js';
-import type { TaskEntry } from '../../../../cluster/state/state.js';
+} from '../../../../cluster/queries/backups.ts';
+import type { TaskEntry } from '../../../../cluster/state/state.ts';
 import {
   type BackupManifest,
   type BackupName,
   formatStore,
-} from '../../../../model/backups/store.js';
+} from '../../../../model/backups/store.ts';
 import {
   type BackupPolicy,
   DEFAULT_DUMP_IDLE_TIMEOUT_MS,
@@ -40,25 +40,25 @@ import {
   type RestorePart,
   toRestoredId,
   type VolumeBackups,
-} from '../../../../model/backups/volumes.js';
-import type { Command } from '../../../../model/command.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { queueOf } from '../../../../model/queue.js';
-import { getVersion, isRollingOut } from '../../../../model/service.js';
-import { must, unreachable } from '../../../../model/util/invariant.js';
-import { hasRule } from '../../../../model/versions.js';
-import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.js';
-import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.js';
-import { formatTimeline } from '../../../../protocol/cluster-timeline.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { openClusterStore, requireStore } from '../../../backups/cluster-store.js';
-import { toggleSeal } from '../../../backups/file-keys.js';
-import { toTemporaryInstance } from '../../../leadership/assignments/services.js';
-import { requireOwnNode } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import { requireAttempt } from '../nodes/workers.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, requireSuccess } from '../propose.js';
+} from '../../../../model/backups/volumes.ts';
+import type { Command } from '../../../../model/command.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { queueOf } from '../../../../model/queue.ts';
+import { getVersion, isRollingOut } from '../../../../model/service.ts';
+import { must, unreachable } from '../../../../model/util/invariant.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.ts';
+import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.ts';
+import { formatTimeline } from '../../../../protocol/cluster-timeline.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { openClusterStore, requireStore } from '../../../backups/cluster-store.ts';
+import { toggleSeal } from '../../../backups/file-keys.ts';
+import { toTemporaryInstance } from '../../../leadership/assignments/services.ts';
+import { requireOwnNode } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import { requireAttempt } from '../nodes/workers.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES, requireSuccess } from '../propose.ts';
 
 const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);
 

@@ -10,29 +10,29 @@
  *    stores nothing between the requests, so it plans again, and refuses if the new plan differs.
  *    Otherwise it submits a task, whose worker continues with volume-tasks.ts.
  */
-import { describeBackups } from '../../../../backups/catalog.js';
-import { readHeader } from '../../../../backups/download.js';
-import type { ObjectStore } from '../../../../backups/object-store.js';
-import { listTaskRecords } from '../../../../cluster/queries/backups.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import { hasOptedOut, type RestorePart } from '../../../../model/backups/volumes.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { hasRule } from '../../../../model/versions.js';
-import type { RestoreBody, RestorePlan } from '../../../../protocol/backups/volume-schemas.js';
-import { fieldError, type QuorateError } from '../../../../protocol/errors.js';
-import { requireStore } from '../../../backups/cluster-store.js';
-import { toggleSeal } from '../../../backups/file-keys.js';
-import type { Replica } from '../../../replica/replica.js';
-import { volumeNotFound } from '../../../shared/errors.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { originIsProtected, withStore } from './backups.js';
-import { listNodesWithOtherCopy, planRestore } from './restore-plan.js';
-import { cannotRestore, listOwnBackups, type PlannedVolume } from './restore-sources.js';
-import { toKeepsOld } from './volume-policies.js';
+import { describeBackups } from '../../../../backups/catalog.ts';
+import { readHeader } from '../../../../backups/download.ts';
+import type { ObjectStore } from '../../../../backups/object-store.ts';
+import { listTaskRecords } from '../../../../cluster/queries/backups.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import { hasOptedOut, type RestorePart } from '../../../../model/backups/volumes.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import type { RestoreBody, RestorePlan } from '../../../../protocol/backups/volume-schemas.ts';
+import { fieldError, type QuorateError } from '../../../../protocol/errors.ts';
+import { requireStore } from '../../../backups/cluster-store.ts';
+import { toggleSeal } from '../../../backups/file-keys.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { volumeNotFound } from '../../../shared/errors.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { originIsProtected, withStore } from './backups.ts';
+import { listNodesWithOtherCopy, planRestore } from './restore-plan.ts';
+import { cannotRestore, listOwnBackups, type PlannedVolume } from './restore-sources.ts';
+import { toKeepsOld } from './volume-policies.ts';
 
 /** An estimate of what each volume adds to the size of the command `restoreVolume`. */
 const COMMAND_BYTES_PER_VOLUME = 1024;

@@ -3,23 +3,23 @@
  * which the client continues. The leader keeps the change in memory between the requests, and a new
  * leader rebuilds it from the cursor.
  */
-import type { BodyOf } from '../../../../protocol/http.js';
-import type { BulkRoute } from '../../../../protocol/routes/tasks.js';
-import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import { parseCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { requireLeadership } from '../read-consistency.js';
-import { toCancelReason } from '../tasks/cancel-reason.js';
-import { createListSource } from '../tasks/list.js';
-import { parseUpdate } from '../tasks/update.js';
-import { planCancel } from './cancel.js';
-import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.js';
-import { planDelete } from './delete.js';
-import { planRetry } from './retry.js';
-import { Selection } from './selection.js';
-import { planUpdate } from './update.js';
+import type { BodyOf } from '../../../../protocol/http.ts';
+import type { BulkRoute } from '../../../../protocol/routes/tasks.ts';
+import type { BulkProgress } from '../../../../protocol/schemas/tasks.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import { parseCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { requireLeadership } from '../read-consistency.ts';
+import { toCancelReason } from '../tasks/cancel-reason.ts';
+import { createListSource } from '../tasks/list.ts';
+import { parseUpdate } from '../tasks/update.ts';
+import { planCancel } from './cancel.ts';
+import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.ts';
+import { planDelete } from './delete.ts';
+import { planRetry } from './retry.ts';
+import { Selection } from './selection.ts';
+import { planUpdate } from './update.ts';
 
 /** Cancel, retry, update and delete by filter (docs/decisions/code.md#bulk-changes). */
 export function bulkHandlers({ replica, clock, config }: HandlersOptions) {

@@ -7,15 +7,15 @@
  * only to let change.ts pause between pieces of work.
  */
 
-import { CancelOrder } from '../../../../cluster/queries/tasks/cancel-order.js';
-import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
-import { taskBytes } from '../../../../cluster/state/sizes.js';
-import type { TaskEntry } from '../../../../cluster/state/state.js';
-import type { Task } from '../../../../model/task.js';
-import { weighPackReads } from '../../../shared/pack-reads.js';
-import type { Planner, Target } from './change.js';
-import { expandArrays, wasQueuedBeforeStart } from './queued-before.js';
-import type { Selection } from './selection.js';
+import { CancelOrder } from '../../../../cluster/queries/tasks/cancel-order.ts';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.ts';
+import { taskBytes } from '../../../../cluster/state/sizes.ts';
+import type { TaskEntry } from '../../../../cluster/state/state.ts';
+import type { Task } from '../../../../model/task.ts';
+import { weighPackReads } from '../../../shared/pack-reads.ts';
+import type { Planner, Target } from './change.ts';
+import { expandArrays, wasQueuedBeforeStart } from './queued-before.ts';
+import type { Selection } from './selection.ts';
 
 export const planCancel = (reason: string, force: boolean): Planner =>
   async function* (selection, onFound, isResumed) {

@@ -10,19 +10,19 @@
  * tells that leader when the change began and how far it had come.
  */
 
-import type { Command, Outcome } from '../../../../model/command.js';
-import type { TaskId } from '../../../../model/ids.js';
-import type { Task, TaskState } from '../../../../model/task.js';
-import { must } from '../../../../model/util/invariant.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
-import type { Clock } from '../../../../shared/clock.js';
-import type { OpenChange } from '../../../leadership/tasks/bulk-changes.js';
-import { taskNotFound } from '../../../shared/errors.js';
-import { formatCursor, invalidCursor } from '../cursors.js';
-import { requireSuccess, withCaller } from '../propose.js';
-import { requireLeadership } from '../read-consistency.js';
-import type { Search, Selection, Start } from './selection.js';
+import type { Command, Outcome } from '../../../../model/command.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import type { Task, TaskState } from '../../../../model/task.ts';
+import { must } from '../../../../model/util/invariant.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { BulkProgress } from '../../../../protocol/schemas/tasks.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { OpenChange } from '../../../leadership/tasks/bulk-changes.ts';
+import { taskNotFound } from '../../../shared/errors.ts';
+import { formatCursor, invalidCursor } from '../cursors.ts';
+import { requireSuccess, withCaller } from '../propose.ts';
+import { requireLeadership } from '../read-consistency.ts';
+import type { Search, Selection, Start } from './selection.ts';
 
 /** skipped: the change no longer applies to the task. An error: the change was rejected. */
 export type Verdict = 'changed' | 'skipped' | QuorateError;

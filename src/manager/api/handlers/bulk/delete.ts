@@ -3,18 +3,18 @@
  * task that may have descendants is deleted by the code of the single call.
  */
 
-import type { TaskId } from '../../../../model/ids.js';
-import { getUndoState } from '../../../../model/steps/undo.js';
-import { TASK_STATES, type Task } from '../../../../model/task.js';
-import { type ErrorCode, QuorateError } from '../../../../protocol/errors.js';
-import { checkDeleteByFilter } from '../../../../protocol/owed-undos.js';
-import { COMMAND_BYTES } from '../propose.js';
-import { requireLeadership } from '../read-consistency.js';
-import { ChildIndex } from '../tasks/child-index.js';
-import { type Deletion, deleteFamily } from '../tasks/delete.js';
-import { mayHaveDescendants } from '../tasks/descendants.js';
-import type { Planner, Refusal, Target, Verdict } from './change.js';
-import { requireRoom, type Selection } from './selection.js';
+import type { TaskId } from '../../../../model/ids.ts';
+import { getUndoState } from '../../../../model/steps/undo.ts';
+import { TASK_STATES, type Task } from '../../../../model/task.ts';
+import { type ErrorCode, QuorateError } from '../../../../protocol/errors.ts';
+import { checkDeleteByFilter } from '../../../../protocol/owed-undos.ts';
+import { COMMAND_BYTES } from '../propose.ts';
+import { requireLeadership } from '../read-consistency.ts';
+import { ChildIndex } from '../tasks/child-index.ts';
+import { type Deletion, deleteFamily } from '../tasks/delete.ts';
+import { mayHaveDescendants } from '../tasks/descendants.ts';
+import type { Planner, Refusal, Target, Verdict } from './change.ts';
+import { requireRoom, type Selection } from './selection.ts';
 
 const STATES = ['succeeded', 'failed', 'cancelled'] as const;
 /**

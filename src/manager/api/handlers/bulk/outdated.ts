@@ -4,21 +4,21 @@
  * of them if a fourth task has saved the price 4, even if retention has removed that task since.
  */
 
-import { isOlderThan } from '../../../../cluster/queries/tasks/retention.js';
-import { findHead, OR_NEWER, readPack } from '../../../../cluster/state/tasks/finished.js';
-import { uniqueKeyHash } from '../../../../cluster/state/tasks/pack-header.js';
-import { replacesOthers, scopedKey } from '../../../../cluster/state/tasks/unique-keys.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { schedulingQueueOf } from '../../../../model/queue.js';
-import type { Task } from '../../../../model/task.js';
-import { shell } from '../../../../model/text/shell.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import { hasRule } from '../../../../model/versions.js';
-import { getEnding } from '../../../../model/workflow.js';
-import type { Replica } from '../../../replica/replica.js';
-import { getClusterFlags } from '../../../shared/cluster-flags.js';
-import type { Refusal } from './change.js';
-import type { Search } from './selection.js';
+import { isOlderThan } from '../../../../cluster/queries/tasks/retention.ts';
+import { findHead, OR_NEWER, readPack } from '../../../../cluster/state/tasks/finished.ts';
+import { uniqueKeyHash } from '../../../../cluster/state/tasks/pack-header.ts';
+import { replacesOthers, scopedKey } from '../../../../cluster/state/tasks/unique-keys.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import { schedulingQueueOf } from '../../../../model/queue.ts';
+import type { Task } from '../../../../model/task.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import type { ClusterTime } from '../../../../model/time.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import { getEnding } from '../../../../model/workflow.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { getClusterFlags } from '../../../shared/cluster-flags.ts';
+import type { Refusal } from './change.ts';
+import type { Search } from './selection.ts';
 
 const PACKS_PER_PAGE = 16;
 const HEADS_PER_PAGE = 2000;

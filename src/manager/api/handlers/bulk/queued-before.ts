@@ -1,8 +1,8 @@
 /** Limits a change of unfinished tasks to those that were queued before the change began. */
 
-import type { Task } from '../../../../model/task.js';
-import { COMMAND_BYTES } from '../propose.js';
-import type { Search, Selection } from './selection.js';
+import type { Task } from '../../../../model/task.ts';
+import { COMMAND_BYTES } from '../propose.ts';
+import type { Search, Selection } from './selection.ts';
 
 /** Waits until the arrays that were submitted before the bulk change have all their elements. */
 export async function* expandArrays({ replica, start }: Selection): Search {

@@ -13,31 +13,31 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
   type WorkflowToCheck,
-} from '../../../../cluster/commands/steps/abandoned-children.js';
-import { adviseAfterForce, wasForced } from '../../../../cluster/commands/steps/forced-cancels.js';
-import { checkPermission } from '../../../../cluster/commands/table.js';
+} from '../../../../cluster/commands/steps/abandoned-children.ts';
+import { adviseAfterForce, wasForced } from '../../../../cluster/commands/steps/forced-cancels.ts';
+import { checkPermission } from '../../../../cluster/commands/table.ts';
 import {
   checkTaskItself,
   onlyUndoes,
   rejected,
-} from '../../../../cluster/commands/tasks/retry-checks.js';
-import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.js';
-import { ANY_TASK, matches } from '../../../../cluster/queries/tasks/list.js';
-import type { Reader } from '../../../../cluster/queries/workflows/workflows.js';
-import { isInOrderedGroup } from '../../../../cluster/state/queues/table.js';
-import { taskBytes } from '../../../../cluster/state/sizes.js';
-import { canSee } from '../../../../model/access/scope.js';
-import type { CommandOf } from '../../../../model/command.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { queueOf } from '../../../../model/queue.js';
-import type { Task } from '../../../../model/task.js';
-import { getCause } from '../../../../model/workflow.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { withCaller } from '../propose.js';
-import { describeRejection } from '../rejections.js';
-import type { Planner, Refusal, Target } from './change.js';
-import { OutdatedTasks } from './outdated.js';
-import { requireRoom, type Search, type Selection } from './selection.js';
+} from '../../../../cluster/commands/tasks/retry-checks.ts';
+import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.ts';
+import { ANY_TASK, matches } from '../../../../cluster/queries/tasks/list.ts';
+import type { Reader } from '../../../../cluster/queries/workflows/workflows.ts';
+import { isInOrderedGroup } from '../../../../cluster/state/queues/table.ts';
+import { taskBytes } from '../../../../cluster/state/sizes.ts';
+import { canSee } from '../../../../model/access/scope.ts';
+import type { CommandOf } from '../../../../model/command.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import { queueOf } from '../../../../model/queue.ts';
+import type { Task } from '../../../../model/task.ts';
+import { getCause } from '../../../../model/workflow.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { withCaller } from '../propose.ts';
+import { describeRejection } from '../rejections.ts';
+import type { Planner, Refusal, Target } from './change.ts';
+import { OutdatedTasks } from './outdated.ts';
+import { requireRoom, type Search, type Selection } from './selection.ts';
 
 const STATES = ['failed', 'cancelled'] as const;
 /** Checking the ancestors of a workflow reads several records. */

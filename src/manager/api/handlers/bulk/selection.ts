@@ -4,28 +4,28 @@
  * pending.
  */
 
-import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.js';
-import { findTask } from '../../../../cluster/queries/views.js';
-import { isInPausedGroup } from '../../../../cluster/state/queues/groups.js';
-import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
-import type { TaskEntry } from '../../../../cluster/state/state.js';
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.ts';
+import { findTask } from '../../../../cluster/queries/views.ts';
+import { isInPausedGroup } from '../../../../cluster/state/queues/groups.ts';
+import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.ts';
+import type { TaskEntry } from '../../../../cluster/state/state.ts';
 import {
   type FinishedReader,
   findCachedSlot,
   type Slot,
-} from '../../../../cluster/state/tasks/finished.js';
-import { canSee, scopeOf } from '../../../../model/access/scope.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { FullTask, Task, TaskState } from '../../../../model/task.js';
-import { isCondition, matchesCondition } from '../../../../model/tasks/condition.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { BodyOf } from '../../../../protocol/http.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { taskFilter } from '../tasks/filter.js';
-import { type ListSource, readTaskPage, type TaskPageOptions } from '../tasks/list.js';
-import { createWaitTest } from '../tasks/view.js';
+} from '../../../../cluster/state/tasks/finished.ts';
+import { canSee, scopeOf } from '../../../../model/access/scope.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
+import type { FullTask, Task, TaskState } from '../../../../model/task.ts';
+import { isCondition, matchesCondition } from '../../../../model/tasks/condition.ts';
+import type { ClusterTime } from '../../../../model/time.ts';
+import { fieldError } from '../../../../protocol/errors.ts';
+import type { BodyOf } from '../../../../protocol/http.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { taskFilter } from '../tasks/filter.ts';
+import { type ListSource, readTaskPage, type TaskPageOptions } from '../tasks/list.ts';
+import { createWaitTest } from '../tasks/view.ts';
 
 /** The counters of the state at the first call. Tasks that came later are not selected. */
 export interface Start {

@@ -1,13 +1,13 @@
 /** Plans an update by filter, which change.ts then carries out. */
 
-import { taskBytes } from '../../../../cluster/state/sizes.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { TASK_STATES } from '../../../../model/task.js';
-import { weighPackReads } from '../../../shared/pack-reads.js';
-import { COMMAND_BYTES } from '../propose.js';
-import { checkUpdatable, type ToUpdateCommand } from '../tasks/update.js';
-import type { Planner, Target } from './change.js';
-import { expandArrays, wasQueuedBeforeStart } from './queued-before.js';
+import { taskBytes } from '../../../../cluster/state/sizes.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import { TASK_STATES } from '../../../../model/task.ts';
+import { weighPackReads } from '../../../shared/pack-reads.ts';
+import { COMMAND_BYTES } from '../propose.ts';
+import { checkUpdatable, type ToUpdateCommand } from '../tasks/update.ts';
+import type { Planner, Target } from './change.ts';
+import { expandArrays, wasQueuedBeforeStart } from './queued-before.ts';
 
 /** Updates the oldest task first, because a task that becomes due may start at once. */
 export const planUpdate = (toCommand: ToUpdateCommand): Planner =>

@@ -13,52 +13,52 @@
 import {
   findDeployment,
   withVersion,
-} from '../../../../cluster/commands/deployments/apply-manifest.js';
-import { createPartCheck } from '../../../../cluster/commands/deployments/check-manifest.js';
-import { resolveSettings } from '../../../../cluster/commands/queues/settings.js';
-import { checkPermission } from '../../../../cluster/commands/table.js';
-import { checkApplication } from '../../../../cluster/queries/deployments/applications.js';
-import { findPlan } from '../../../../cluster/queries/deployments/deployments.js';
-import { isUpToDate, pinSecrets } from '../../../../cluster/queries/services/secrets.js';
-import { isSame, observeAll } from '../../../../cluster/queries/services/services.js';
-import type { NodeLoad } from '../../../../cluster/state/entries.js';
-import { getQueueSettings } from '../../../../cluster/state/queues/table.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { scopeOf } from '../../../../model/access/scope.js';
-import type { FileOrigin } from '../../../../model/application.js';
-import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
-import { QUEUE_CHANGES, QUEUE_PATCH } from '../../../../model/options/queue.js';
-import { QUEUE_SETTINGS } from '../../../../model/queue.js';
-import type { Call, RecordedCall } from '../../../../model/repeated-call.js';
-import { listSecretIds } from '../../../../model/secret.js';
-import { getVersion, type Service, type ServiceVersion } from '../../../../model/service.js';
-import { listImageVolumeWarnings } from '../../../../model/services/image-volumes.js';
+} from '../../../../cluster/commands/deployments/apply-manifest.ts';
+import { createPartCheck } from '../../../../cluster/commands/deployments/check-manifest.ts';
+import { resolveSettings } from '../../../../cluster/commands/queues/settings.ts';
+import { checkPermission } from '../../../../cluster/commands/table.ts';
+import { checkApplication } from '../../../../cluster/queries/deployments/applications.ts';
+import { findPlan } from '../../../../cluster/queries/deployments/deployments.ts';
+import { isUpToDate, pinSecrets } from '../../../../cluster/queries/services/secrets.ts';
+import { isSame, observeAll } from '../../../../cluster/queries/services/services.ts';
+import type { NodeLoad } from '../../../../cluster/state/entries.ts';
+import { getQueueSettings } from '../../../../cluster/state/queues/table.ts';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.ts';
+import { scopeOf } from '../../../../model/access/scope.ts';
+import type { FileOrigin } from '../../../../model/application.ts';
+import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.ts';
+import { QUEUE_CHANGES, QUEUE_PATCH } from '../../../../model/options/queue.ts';
+import { QUEUE_SETTINGS } from '../../../../model/queue.ts';
+import type { Call, RecordedCall } from '../../../../model/repeated-call.ts';
+import { listSecretIds } from '../../../../model/secret.ts';
+import { getVersion, type Service, type ServiceVersion } from '../../../../model/service.ts';
+import { listImageVolumeWarnings } from '../../../../model/services/image-volumes.ts';
 import {
   bindManagers,
   formatManagers,
   MANAGERS_VARIABLE,
-} from '../../../../model/services/managers-variable.js';
-import { withOptions } from '../../../../model/tasks/spec.js';
-import { hasRule } from '../../../../model/versions.js';
-import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
-import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
+} from '../../../../model/services/managers-variable.ts';
+import { withOptions } from '../../../../model/tasks/spec.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import type { QueueOptions } from '../../../../protocol/schemas/queues.ts';
+import type { ScheduleBody } from '../../../../protocol/schemas/schedules.ts';
 import type {
   ApplyResult,
   Manifest,
   ServiceDefinition,
-} from '../../../../protocol/schemas/services.js';
-import type { Replica } from '../../../replica/replica.js';
+} from '../../../../protocol/schemas/services.ts';
+import type { Replica } from '../../../replica/replica.ts';
 import {
   listVolumeChanges,
   planScheduleRemovals,
   planServiceRemovals,
-} from '../../../services/application-changes.js';
-import { FileNames } from '../../../services/application-names.js';
-import { planFit, releaseLoad } from '../../../services/capacity-forecast.js';
-import { type ParsedService, parseService } from '../../../services/definition.js';
-import { checkDependencies, createServiceFinder } from '../../../services/dependencies.js';
+} from '../../../services/application-changes.ts';
+import { FileNames } from '../../../services/application-names.ts';
+import { planFit, releaseLoad } from '../../../services/capacity-forecast.ts';
+import { type ParsedService, parseService } from '../../../services/definition.ts';
+import { checkDependencies, createServiceFinder } from '../../../services/dependencies.ts';
 import {
   type Change,
   chooseAction,
@@ -66,36 +66,36 @@ import {
   diffServices,
   keyFiles,
   SERVICE_SHAPE,
-} from '../../../services/diff.js';
-import { FileSecrets } from '../../../services/file-secrets.js';
-import { withHostWarnings } from '../../../services/host-names.js';
+} from '../../../services/diff.ts';
+import { FileSecrets } from '../../../services/file-secrets.ts';
+import { withHostWarnings } from '../../../services/host-names.ts';
 import {
   describeMemoryLimit,
   describePorts,
   describeTag,
   withPauseNotes,
-} from '../../../services/notes.js';
-import { planRegistries } from '../../../services/registries.js';
-import { checkNewServiceId, checkSideEffects } from '../../../services/rights.js';
-import { withRouteWarnings } from '../../../services/routes.js';
-import type { FoundService, ServiceFinder } from '../../../services/run-config.js';
-import { diffNewSchedule, diffSchedules } from '../../../services/schedule-diff.js';
-import { withSingleNode, withSingleNodeDefaults } from '../../../services/single-node.js';
-import { createWriterCheck } from '../../../services/volume-writers.js';
-import { measureJson } from '../../../shared/json-size.js';
-import { ExpansionBudget } from '../../../shared/page-size.js';
-import { type Caller, outOfScope, requireRole } from '../../../shared/roles.js';
-import { diffPins } from '../../../summaries/secret-notes.js';
-import { createMountCheck } from '../../../tasks/mount-writers.js';
-import { parseOptions } from '../../../tasks/options.js';
-import { planVolumePolicies } from '../backups/volume-policies.js';
-import type { HandlersOptions } from '../options.js';
-import { requireSuccess, withCaller } from '../propose.js';
-import { requireLeadership } from '../read-consistency.js';
-import { toError } from '../rejections.js';
-import { findRecordedCall } from '../repeated-calls.js';
-import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules/spec.js';
-import { describeKept, listUpdateNotes, takesOverSettings } from './kept-settings.js';
+} from '../../../services/notes.ts';
+import { planRegistries } from '../../../services/registries.ts';
+import { checkNewServiceId, checkSideEffects } from '../../../services/rights.ts';
+import { withRouteWarnings } from '../../../services/routes.ts';
+import type { FoundService, ServiceFinder } from '../../../services/run-config.ts';
+import { diffNewSchedule, diffSchedules } from '../../../services/schedule-diff.ts';
+import { withSingleNode, withSingleNodeDefaults } from '../../../services/single-node.ts';
+import { createWriterCheck } from '../../../services/volume-writers.ts';
+import { measureJson } from '../../../shared/json-size.ts';
+import { ExpansionBudget } from '../../../shared/page-size.ts';
+import { type Caller, outOfScope, requireRole } from '../../../shared/roles.ts';
+import { diffPins } from '../../../summaries/secret-notes.ts';
+import { createMountCheck } from '../../../tasks/mount-writers.ts';
+import { parseOptions } from '../../../tasks/options.ts';
+import { planVolumePolicies } from '../backups/volume-policies.ts';
+import type { HandlersOptions } from '../options.ts';
+import { requireSuccess, withCaller } from '../propose.ts';
+import { requireLeadership } from '../read-consistency.ts';
+import { toError } from '../rejections.ts';
+import { findRecordedCall } from '../repeated-calls.ts';
+import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules/spec.ts';
+import { describeKept, listUpdateNotes, takesOverSettings } from './kept-settings.ts';
 
 /** The size of a manifest is limited, because the whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;

@@ -1,10 +1,10 @@
 /** The routes that list the deployments of an application, and that roll an application back. */
 
-import { planRollback } from '../../../../cluster/commands/deployments/roll-back.js';
-import { checkApplication } from '../../../../cluster/queries/deployments/applications.js';
-import { listServicesOf } from '../../../../cluster/queries/services/secrets.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { findOutOfScope, scopeOf } from '../../../../model/access/scope.js';
+import { planRollback } from '../../../../cluster/commands/deployments/roll-back.ts';
+import { checkApplication } from '../../../../cluster/queries/deployments/applications.ts';
+import { listServicesOf } from '../../../../cluster/queries/services/secrets.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import { findOutOfScope, scopeOf } from '../../../../model/access/scope.ts';
 import {
   type Deployment,
   type DeploymentHistory,
@@ -12,21 +12,21 @@ import {
   getLatest,
   isResumedRollback,
   listRollbackTargets,
-} from '../../../../model/deployment.js';
-import { shell } from '../../../../model/text/shell.js';
-import { must } from '../../../../model/util/invariant.js';
-import { workflowOf } from '../../../../model/workflow.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { randomString } from '../../../../shared/random.js';
-import type { Replica } from '../../../replica/replica.js';
-import { toDeploymentView } from '../../../services/deployment-views.js';
-import { checkVersionRights } from '../../../services/rights.js';
-import { type Caller, checkContainerLabels, outOfScope } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { untilConsistent } from '../read-consistency.js';
-import { REQUEST_ID_LENGTH } from '../services/services.js';
+} from '../../../../model/deployment.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { must } from '../../../../model/util/invariant.ts';
+import { workflowOf } from '../../../../model/workflow.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { randomString } from '../../../../shared/random.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { toDeploymentView } from '../../../services/deployment-views.ts';
+import { checkVersionRights } from '../../../services/rights.ts';
+import { type Caller, checkContainerLabels, outOfScope } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { untilConsistent } from '../read-consistency.ts';
+import { REQUEST_ID_LENGTH } from '../services/services.ts';
 
 export function deploymentHandlers({ replica, random }: HandlersOptions) {
   return implement({

@@ -1,13 +1,13 @@
 /** Tells the user of `quorate apply` what becomes of the settings that updates have set. */
 
-import { resolveUpdates } from '../../../../cluster/commands/queues/settings.js';
-import { getQueueUpdates } from '../../../../cluster/state/queues/table.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { CommandOf } from '../../../../model/command.js';
-import { QUEUE_PATCH } from '../../../../model/options/queue.js';
-import { listSettings } from '../../../../model/queues/updated-settings.js';
-import { formatValue } from '../../../../model/text/differences.js';
-import { type Change, diff } from '../../../services/diff.js';
+import { resolveUpdates } from '../../../../cluster/commands/queues/settings.ts';
+import { getQueueUpdates } from '../../../../cluster/state/queues/table.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import type { CommandOf } from '../../../../model/command.ts';
+import { QUEUE_PATCH } from '../../../../model/options/queue.ts';
+import { listSettings } from '../../../../model/queues/updated-settings.ts';
+import { formatValue } from '../../../../model/text/differences.ts';
+import { type Change, diff } from '../../../services/diff.ts';
 
 type Upsert = CommandOf<'upsertQueue'>;
 type Note = NonNullable<Change['notes']>[number];

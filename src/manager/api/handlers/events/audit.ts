@@ -4,31 +4,31 @@
  * consecutive events.
  */
 
-import { EventReader, readEventPackHeader } from '../../../../cluster/codec/event-reader.js';
-import { EVENT_ACTIONS } from '../../../../cluster/commands/table.js';
+import { EventReader, readEventPackHeader } from '../../../../cluster/codec/event-reader.ts';
+import { EVENT_ACTIONS } from '../../../../cluster/commands/table.ts';
 import {
   type EventLogFilter,
   findEventPack,
   matchesEvent,
   packMayMatch,
-} from '../../../../cluster/queries/events.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { HIDDEN } from '../../../../model/access/credentials.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import { toClusterTime, toWallTime } from '../../../../model/dates.js';
-import { type Event, type EventPosition, getEventType, isBefore } from '../../../../model/event.js';
-import { EVENT_TYPES, type EventType } from '../../../../model/event-types.js';
-import type { Preemptor } from '../../../../model/tasks/preemption.js';
-import { nearest } from '../../../../protocol/did-you-mean.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import type { AuditEvent } from '../../../../protocol/schemas/events.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { DEFAULT_PAGE_SIZE, untilConsistent } from '../read-consistency.js';
+} from '../../../../cluster/queries/events.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import { HIDDEN } from '../../../../model/access/credentials.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import { toClusterTime, toWallTime } from '../../../../model/dates.ts';
+import { type Event, type EventPosition, getEventType, isBefore } from '../../../../model/event.ts';
+import { EVENT_TYPES, type EventType } from '../../../../model/event-types.ts';
+import type { Preemptor } from '../../../../model/tasks/preemption.ts';
+import { nearest } from '../../../../protocol/did-you-mean.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import type { AuditEvent } from '../../../../protocol/schemas/events.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, invalidCursor, parseCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { DEFAULT_PAGE_SIZE, untilConsistent } from '../read-consistency.ts';
 
 /**
  * The work limit of a page, so that a filter with few matches gives short pages instead of slow

@@ -2,18 +2,18 @@ import {
   type EventLogFilter,
   EventTail,
   positionSince,
-} from '../../../../cluster/queries/events.js';
-import { toClusterTime } from '../../../../model/dates.js';
-import { type Event, type EventPosition, isBefore } from '../../../../model/event.js';
-import { CompactedError } from '../../../../protocol/errors.js';
-import type { EventLine, EventsEnd, EventView } from '../../../../protocol/events.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import { formatCursor, parseCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { formatPosition, mayRead, parsePosition, toEventFilter, toEventView } from './audit.js';
+} from '../../../../cluster/queries/events.ts';
+import { toClusterTime } from '../../../../model/dates.ts';
+import { type Event, type EventPosition, isBefore } from '../../../../model/event.ts';
+import { CompactedError } from '../../../../protocol/errors.ts';
+import type { EventLine, EventsEnd, EventView } from '../../../../protocol/events.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, parseCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { formatPosition, mayRead, parsePosition, toEventFilter, toEventView } from './audit.ts';
 
 /** How many events are read and sent at once. */
 const BATCH_SIZE = 500;

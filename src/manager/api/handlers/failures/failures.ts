@@ -3,21 +3,21 @@
  * the client adds up the groups that have the same fingerprint.
  */
 
-import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.js';
-import { type FailureView, failureView } from '../../../../cluster/queries/views.js';
-import { scopeOf } from '../../../../model/access/scope.js';
-import { toWallTime } from '../../../../model/dates.js';
-import type { Run, Task } from '../../../../model/task.js';
-import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/tasks/error-groups.js';
-import type { ClusterTime, WallTime } from '../../../../model/time.js';
-import { implement } from '../../api.js';
-import { formatCursor, parseCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { untilConsistent } from '../read-consistency.js';
-import { taskFilter } from '../tasks/filter.js';
-import { createListSource, readViewPage, TIME_SLICE_MS } from '../tasks/list.js';
-import { describeFailure, getFingerprint, isRootFailure, withRetryCause } from './fingerprint.js';
-import { normalizeMessage } from './message.js';
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.ts';
+import { type FailureView, failureView } from '../../../../cluster/queries/views.ts';
+import { scopeOf } from '../../../../model/access/scope.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import type { Run, Task } from '../../../../model/task.ts';
+import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/tasks/error-groups.ts';
+import type { ClusterTime, WallTime } from '../../../../model/time.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, parseCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { untilConsistent } from '../read-consistency.ts';
+import { taskFilter } from '../tasks/filter.ts';
+import { createListSource, readViewPage, TIME_SLICE_MS } from '../tasks/list.ts';
+import { describeFailure, getFingerprint, isRootFailure, withRetryCause } from './fingerprint.ts';
+import { normalizeMessage } from './message.ts';
 
 /** The most tasks in one page. */
 const LIMIT = 1000;

@@ -5,23 +5,23 @@
  * errors. Whatever differs between two occurrences, such as ids and line numbers, is removed first.
  */
 import { createHash } from 'node:crypto';
-import type { RetryCause } from '../../../../cluster/queries/tasks/retrying.js';
-import type { FailureView, TaskSnapshot } from '../../../../cluster/queries/views.js';
+import type { RetryCause } from '../../../../cluster/queries/tasks/retrying.ts';
+import type { FailureView, TaskSnapshot } from '../../../../cluster/queries/views.ts';
 import {
   type AttemptResult,
   NO_RESULT,
   type SerializedError,
   type Task,
-} from '../../../../model/task.js';
+} from '../../../../model/task.ts';
 import {
   formatErrorChain,
   omitStacks,
   summarizeError,
-} from '../../../../model/tasks/error-text.js';
-import { getCause } from '../../../../model/workflow.js';
-import { inputOf, isBytes } from '../../../../shared/payload.js';
-import { findStatus, normalizeMessage } from './message.js';
-import { diagnose, type Frame, findUserFrame, getLastLines } from './program-output.js';
+} from '../../../../model/tasks/error-text.ts';
+import { getCause } from '../../../../model/workflow.ts';
+import { inputOf, isBytes } from '../../../../shared/payload.ts';
+import { findStatus, normalizeMessage } from './message.ts';
+import { diagnose, type Frame, findUserFrame, getLastLines } from './program-output.ts';
 
 export type FailedTask = Pick<
   TaskSnapshot,

@@ -1,10 +1,10 @@
 /** Guesses from its output why a program or container has failed. */
 
 import { stripVTControlCharacters } from 'node:util';
-import { type EncodedOutput, splitByStream } from '../../../../client/tasks/output.js';
-import type { StackFrame } from '../../../../model/task.js';
-import { formatFrame } from '../../../../model/tasks/error-text.js';
-import { parseStack } from '../../../../shared/v8-stack.js';
+import { type EncodedOutput, splitByStream } from '../../../../client/tasks/output.ts';
+import type { StackFrame } from '../../../../model/task.ts';
+import { formatFrame } from '../../../../model/tasks/error-text.ts';
+import { parseStack } from '../../../../shared/v8-stack.ts';
 
 export interface Frame extends Pick<StackFrame, 'functionName' | 'file' | 'column'> {
   /** The frame as the program's language prints it. */

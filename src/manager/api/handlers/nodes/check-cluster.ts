@@ -2,12 +2,12 @@
  * A timeline is one line of a cluster's history. Each recovery or restore begins a new timeline.
  */
 
-import { type ClusterRef, compareClusters } from '../../../../protocol/cluster-timeline.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { verifyTimeline } from '../../../keys/recovery-signature.js';
-import { getTrustedCas } from '../../access/client-certificate.js';
-import type { HandlersOptions } from '../options.js';
-import { getClusterRef } from '../read-consistency.js';
+import { type ClusterRef, compareClusters } from '../../../../protocol/cluster-timeline.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { verifyTimeline } from '../../../keys/recovery-signature.ts';
+import { getTrustedCas } from '../../access/client-certificate.ts';
+import type { HandlersOptions } from '../options.ts';
+import { getClusterRef } from '../read-consistency.ts';
 
 /**
  * Throws a QuorateError if the worker belongs to another cluster or a newer timeline.

@@ -1,14 +1,14 @@
 /** Tells a worker which of its stored logs belong to tasks that a user has deleted. */
 
-import { findTask } from '../../../../cluster/queries/views.js';
-import { hashString } from '../../../../cluster/state/util/id-hash.js';
-import { canSee, scopeOf } from '../../../../model/access/scope.js';
-import { taskId } from '../../../../model/ids.js';
-import { MAX_DELETED_LOGS } from '../../../../model/tasks/removals.js';
-import type { StoredLogRef } from '../../../../protocol/schemas/logs.js';
-import { requireOwnNode } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
+import { findTask } from '../../../../cluster/queries/views.ts';
+import { hashString } from '../../../../cluster/state/util/id-hash.ts';
+import { canSee, scopeOf } from '../../../../model/access/scope.ts';
+import { taskId } from '../../../../model/ids.ts';
+import { MAX_DELETED_LOGS } from '../../../../model/tasks/removals.ts';
+import type { StoredLogRef } from '../../../../protocol/schemas/logs.ts';
+import { requireOwnNode } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
 
 export const deletedLogHandlers = ({ replica }: HandlersOptions) =>
   implement({

@@ -1,16 +1,16 @@
-import { isDegraded } from '../../../../cluster/state/nodes/failure-rates.js';
-import type { NodeEntry } from '../../../../cluster/state/state.js';
-import { isId } from '../../../../model/ids.js';
-import { isCrashLooping } from '../../../../model/nodes/crashes.js';
+import { isDegraded } from '../../../../cluster/state/nodes/failure-rates.ts';
+import type { NodeEntry } from '../../../../cluster/state/state.ts';
+import { isId } from '../../../../model/ids.ts';
+import { isCrashLooping } from '../../../../model/nodes/crashes.ts';
 import {
   NODE_CONDITIONS,
   type NodeOrder,
   type NodeSortKey,
   toCondition,
-} from '../../../../model/nodes/sort-order.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import { invalidCursor } from '../cursors.js';
-import { utilizationPercent } from '../overview.js';
+} from '../../../../model/nodes/sort-order.ts';
+import type { ClusterTime } from '../../../../model/time.ts';
+import { invalidCursor } from '../cursors.ts';
+import { utilizationPercent } from '../overview.ts';
 
 /** The place of a node in a list: by the value that the list is sorted by, then by id. */
 interface Position {

@@ -1,30 +1,30 @@
 /** The routes with which users inspect, drain and remove nodes. */
 
-import { nodeWithDates } from '../../../../cluster/queries/dates.js';
-import { nodeView } from '../../../../cluster/queries/views.js';
-import { failedShare } from '../../../../cluster/state/nodes/failure-rates.js';
-import type { NodeEntry } from '../../../../cluster/state/state.js';
-import type { Command } from '../../../../model/command.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
-import { isCrashLooping, type NodeCrashes } from '../../../../model/nodes/crashes.js';
-import type { NodeView } from '../../../../protocol/schemas/nodes.js';
-import { listReservedCapacity } from '../../../../scheduler/capacity/reserved-capacity.js';
-import type { Replica } from '../../../replica/replica.js';
-import { takePage } from '../../../shared/page-size.js';
-import { type Caller, getActor } from '../../../shared/roles.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { implement } from '../../api.js';
-import { formatCursor, parseCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, proposeOrThrow, requireSuccess } from '../propose.js';
+import { nodeWithDates } from '../../../../cluster/queries/dates.ts';
+import { nodeView } from '../../../../cluster/queries/views.ts';
+import { failedShare } from '../../../../cluster/state/nodes/failure-rates.ts';
+import type { NodeEntry } from '../../../../cluster/state/state.ts';
+import type { Command } from '../../../../model/command.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.ts';
+import { isCrashLooping, type NodeCrashes } from '../../../../model/nodes/crashes.ts';
+import type { NodeView } from '../../../../protocol/schemas/nodes.ts';
+import { listReservedCapacity } from '../../../../scheduler/capacity/reserved-capacity.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { takePage } from '../../../shared/page-size.ts';
+import { type Caller, getActor } from '../../../shared/roles.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, parseCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES, proposeOrThrow, requireSuccess } from '../propose.ts';
 import {
   DEFAULT_PAGE_SIZE,
   requireLeadership,
   requireNode,
   untilConsistent,
-} from '../read-consistency.js';
-import { formatNodePosition, selectNodes } from './list.js';
+} from '../read-consistency.ts';
+import { formatNodePosition, selectNodes } from './list.ts';
 
 const MAX_LISTED_RUN_TIMES = 100;
 

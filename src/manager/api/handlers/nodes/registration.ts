@@ -7,31 +7,31 @@
  *   session resumes without a write to the log.
  */
 
-import { pickFields } from '../../../../cluster/codec/fields.js';
-import { checkClaim } from '../../../../cluster/commands/nodes/owners.js';
-import { resumeSession } from '../../../../cluster/commands/nodes/registry.js';
-import { isSame } from '../../../../cluster/queries/services/services.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import type { Command, Outcome } from '../../../../model/command.js';
+import { pickFields } from '../../../../cluster/codec/fields.ts';
+import { checkClaim } from '../../../../cluster/commands/nodes/owners.ts';
+import { resumeSession } from '../../../../cluster/commands/nodes/registry.ts';
+import { isSame } from '../../../../cluster/queries/services/services.ts';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.ts';
+import type { Command, Outcome } from '../../../../model/command.ts';
 import {
   epoch,
   parseBootId,
   parseWorkerId,
   taskId,
   nodeId as toNodeId,
-} from '../../../../model/ids.js';
-import { NODE_SPEC } from '../../../../model/node.js';
-import { FOREIGN_ID, toVolumeRef } from '../../../../model/volume.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { RegisterBody, RegisterResponse } from '../../../../protocol/schemas/workers.js';
-import { verifyInstanceProof } from '../../../keys/instance-proof.js';
-import { signTimeline } from '../../../keys/recovery-signature.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireSize } from '../../../shared/json-size.js';
-import { getTrustedCas } from '../../access/client-certificate.js';
-import { ownershipError } from '../../access/node-owners.js';
-import type { HandlersOptions } from '../options.js';
-import { getClusterRef, requireLeadership } from '../read-consistency.js';
+} from '../../../../model/ids.ts';
+import { NODE_SPEC } from '../../../../model/node.ts';
+import { FOREIGN_ID, toVolumeRef } from '../../../../model/volume.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { RegisterBody, RegisterResponse } from '../../../../protocol/schemas/workers.ts';
+import { verifyInstanceProof } from '../../../keys/instance-proof.ts';
+import { signTimeline } from '../../../keys/recovery-signature.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { requireSize } from '../../../shared/json-size.ts';
+import { getTrustedCas } from '../../access/client-certificate.ts';
+import { ownershipError } from '../../access/node-owners.ts';
+import type { HandlersOptions } from '../options.ts';
+import { getClusterRef, requireLeadership } from '../read-consistency.ts';
 
 /** The limit for what a worker declares about its node. */
 const MAX_NODE_BYTES = 4 << 20;

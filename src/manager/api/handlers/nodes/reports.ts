@@ -4,22 +4,22 @@
  * that cannot be stored, for example because it is too large, is replaced with an error message.
  */
 
-import { pickFields } from '../../../../cluster/codec/fields.js';
-import { recordBytes, toStoredValue } from '../../../../cluster/codec/payload.js';
-import type { ReportItem } from '../../../../model/command.js';
-import { type TaskId, epoch as toEpoch, taskId as toTaskId } from '../../../../model/ids.js';
+import { pickFields } from '../../../../cluster/codec/fields.ts';
+import { recordBytes, toStoredValue } from '../../../../cluster/codec/payload.ts';
+import type { ReportItem } from '../../../../model/command.ts';
+import { type TaskId, epoch as toEpoch, taskId as toTaskId } from '../../../../model/ids.ts';
 import {
   type AttemptResult,
   MAX_JSON_DEPTH,
   MAX_PROGRESS_BYTES,
   NO_RESULT,
   type Progress,
-} from '../../../../model/task.js';
-import { pickHints } from '../../../../model/tasks/attempts.js';
-import { measureJson } from '../../../shared/json-size.js';
-import { MAX_BATCH_BYTES } from '../../../shared/pack-reads.js';
-import { measureValue } from '../../../shared/value-size.js';
-import type { PreparedItem } from '../steps/writes.js';
+} from '../../../../model/task.ts';
+import { pickHints } from '../../../../model/tasks/attempts.ts';
+import { measureJson } from '../../../shared/json-size.ts';
+import { MAX_BATCH_BYTES } from '../../../shared/pack-reads.ts';
+import { measureValue } from '../../../shared/value-size.ts';
+import type { PreparedItem } from '../steps/writes.ts';
 
 const ITEM_OVERHEAD = 64;
 

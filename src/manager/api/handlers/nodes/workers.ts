@@ -10,58 +10,58 @@
  * and the worker must register again.
  */
 
-import { resetGatedFields } from '../../../../cluster/commands/cluster-version.js';
-import { ownsNode } from '../../../../cluster/commands/nodes/owners.js';
-import { getReplacementWait } from '../../../../cluster/queries/services/start-deadlines.js';
-import { readHistory } from '../../../../cluster/queries/steps/history.js';
-import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
+import { resetGatedFields } from '../../../../cluster/commands/cluster-version.ts';
+import { ownsNode } from '../../../../cluster/commands/nodes/owners.ts';
+import { getReplacementWait } from '../../../../cluster/queries/services/start-deadlines.ts';
+import { readHistory } from '../../../../cluster/queries/steps/history.ts';
+import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.ts';
 import type {
   Command,
   LocalAttempt,
   Outcome,
   ReportDecision,
   WriteReceipt,
-} from '../../../../model/command.js';
-import { formatWorkerActor } from '../../../../model/event.js';
+} from '../../../../model/command.ts';
+import { formatWorkerActor } from '../../../../model/event.ts';
 import {
   epoch,
   nodeId as toNodeId,
   session as toSession,
   taskId as toTaskId,
-} from '../../../../model/ids.js';
-import { NODE_SPEC } from '../../../../model/node.js';
-import { USAGE_INTERVAL_MS } from '../../../../model/nodes/usage.js';
-import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../../model/task.js';
-import { OLDEST_PEER_VERSION } from '../../../../model/versions.js';
-import { toVolumeRef } from '../../../../model/volume.js';
-import { isWorkerTooOld } from '../../../../model/worker-features.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { ReportsBody, ReportsResponse } from '../../../../protocol/schemas/workers.js';
-import type { Leadership } from '../../../leadership/leadership.js';
-import { stoppingError } from '../../../replica/errors.js';
-import type { Replica } from '../../../replica/replica.js';
-import { superseded, tooManyCalls } from '../../../shared/errors.js';
-import { measureJson } from '../../../shared/json-size.js';
-import { weighPackReads } from '../../../shared/pack-reads.js';
-import { type Caller, requireOwnNode } from '../../../shared/roles.js';
-import { TaskIds } from '../../../tasks/ids.js';
+} from '../../../../model/ids.ts';
+import { NODE_SPEC } from '../../../../model/node.ts';
+import { USAGE_INTERVAL_MS } from '../../../../model/nodes/usage.ts';
+import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../../model/task.ts';
+import { OLDEST_PEER_VERSION } from '../../../../model/versions.ts';
+import { toVolumeRef } from '../../../../model/volume.ts';
+import { isWorkerTooOld } from '../../../../model/worker-features.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { ReportsBody, ReportsResponse } from '../../../../protocol/schemas/workers.ts';
+import type { Leadership } from '../../../leadership/leadership.ts';
+import { stoppingError } from '../../../replica/errors.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { superseded, tooManyCalls } from '../../../shared/errors.ts';
+import { measureJson } from '../../../shared/json-size.ts';
+import { weighPackReads } from '../../../shared/pack-reads.ts';
+import { type Caller, requireOwnNode } from '../../../shared/roles.ts';
+import { TaskIds } from '../../../tasks/ids.ts';
 import {
   ownershipError,
   refuseAgentNode,
   toClaim,
   toWorkerCredential,
-} from '../../access/node-owners.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, requireSuccess, unexpected } from '../propose.js';
-import { requireLeadership, requireNode } from '../read-consistency.js';
+} from '../../access/node-owners.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES, requireSuccess, unexpected } from '../propose.ts';
+import { requireLeadership, requireNode } from '../read-consistency.ts';
 import {
   type PreparedItem,
   prepareItems,
   type RefusedWrite,
   usesHistory,
-} from '../steps/writes.js';
-import { checkWorkerCluster } from './check-cluster.js';
+} from '../steps/writes.ts';
+import { checkWorkerCluster } from './check-cluster.ts';
 import {
   describeOutage,
   recordNodeFacts,
@@ -71,8 +71,8 @@ import {
   takeOverNode,
   toNodeSpec,
   toRegisterResponse,
-} from './registration.js';
-import { splitReport } from './reports.js';
+} from './registration.ts';
+import { splitReport } from './reports.ts';
 
 /**
  * The usage interval grows by this much per node, so the leader gets about 200 reports a second at

@@ -3,10 +3,10 @@
  * that pause, resume and update, and these checks refuse the requests that still need `operate`.
  */
 
-import { allows } from '../../../../model/access/permissions.js';
-import type { QueueSettings } from '../../../../model/queue.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { Caller } from '../../../shared/roles.js';
+import { allows } from '../../../../model/access/permissions.ts';
+import type { QueueSettings } from '../../../../model/queue.ts';
+import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { Caller } from '../../../shared/roles.ts';
 
 /**
  * A limit only holds the queue's own tasks back. The other settings can delete tasks, change how

@@ -8,40 +8,40 @@
  * group's backlog. A group keeps its tasks in lanes, one for each scheduling class.
  */
 
-import { findGroupAllowance } from '../../../../cluster/queries/queues/allowance.js';
+import { findGroupAllowance } from '../../../../cluster/queries/queues/allowance.ts';
 import {
   collectActiveTasks,
   findLongestWait,
   MAX_SEARCHED_TASKS,
-} from '../../../../cluster/queries/queues/groups.js';
+} from '../../../../cluster/queries/queues/groups.ts';
 import {
   type CauseContext,
   findClassCause,
   type WaitCause,
-} from '../../../../cluster/queries/queues/wait-causes.js';
-import type { GroupEntry, QueueEntry } from '../../../../cluster/state/entries.js';
-import { findGroupLimit } from '../../../../cluster/state/queues/groups.js';
-import { Heap } from '../../../../cluster/state/util/heap.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { getGroupLimits } from '../../../../model/queue.js';
-import { handlerOf, type Task } from '../../../../model/task.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import { must } from '../../../../model/util/invariant.js';
-import type { GroupOrder, GroupView } from '../../../../protocol/schemas/queues.js';
-import { createCauseContext } from '../../../../scheduler/explain/pending-reason.js';
+} from '../../../../cluster/queries/queues/wait-causes.ts';
+import type { GroupEntry, QueueEntry } from '../../../../cluster/state/entries.ts';
+import { findGroupLimit } from '../../../../cluster/state/queues/groups.ts';
+import { Heap } from '../../../../cluster/state/util/heap.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { getGroupLimits } from '../../../../model/queue.ts';
+import { handlerOf, type Task } from '../../../../model/task.ts';
+import type { ClusterTime } from '../../../../model/time.ts';
+import { must } from '../../../../model/util/invariant.ts';
+import type { GroupOrder, GroupView } from '../../../../protocol/schemas/queues.ts';
+import { createCauseContext } from '../../../../scheduler/explain/pending-reason.ts';
 import {
   formatConcurrency,
   formatHandlerLimit,
   formatPostponement,
   formatRate,
-} from '../../../leadership/queues/bottleneck.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireQueueInScope } from '../../../shared/roles.js';
-import { type ApiHandlers, implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { identifyCall } from '../repeated-calls.js';
-import { createListSource } from '../tasks/list.js';
+} from '../../../leadership/queues/bottleneck.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { requireQueueInScope } from '../../../shared/roles.ts';
+import { type ApiHandlers, implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { identifyCall } from '../repeated-calls.ts';
+import { createListSource } from '../tasks/list.ts';
 
 const DEFAULT_LIMIT = 20;
 const MAX_LISTED_TASKS = 5;

@@ -1,28 +1,28 @@
 /** The routes that show queues, change their settings, and pause them. */
 
-import { listQueueNames } from '../../../../cluster/queries/queues/queues.js';
-import { inScope, type Scope, scopeOf } from '../../../../model/access/scope.js';
-import type { Command } from '../../../../model/command.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { taskId } from '../../../../model/ids.js';
-import { QUEUE_CHANGES } from '../../../../model/options/queue.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { BodyOf } from '../../../../protocol/http.js';
-import type { PausesResponse } from '../../../../protocol/schemas/cluster.js';
-import { findStarvation } from '../../../leadership/queues/starvation.js';
-import type { Replica } from '../../../replica/replica.js';
-import { MAX_TEXT_DEPTH, measureJson } from '../../../shared/json-size.js';
-import { requireQueueInScope } from '../../../shared/roles.js';
-import { listPauses } from '../../../summaries/pauses.js';
-import { rankQueues } from '../../../summaries/queues.js';
-import { parseOptions } from '../../../tasks/options.js';
-import { type ApiHandlers, type CallContext, implement } from '../../api.js';
-import { formatCursor, invalidCursor, parseNameCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from '../read-consistency.js';
-import { identifyCall } from '../repeated-calls.js';
-import { requireRightToPauseCluster, requireRightToSettings } from './control.js';
+import { listQueueNames } from '../../../../cluster/queries/queues/queues.ts';
+import { inScope, type Scope, scopeOf } from '../../../../model/access/scope.ts';
+import type { Command } from '../../../../model/command.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { taskId } from '../../../../model/ids.ts';
+import { QUEUE_CHANGES } from '../../../../model/options/queue.ts';
+import { fieldError } from '../../../../protocol/errors.ts';
+import type { BodyOf } from '../../../../protocol/http.ts';
+import type { PausesResponse } from '../../../../protocol/schemas/cluster.ts';
+import { findStarvation } from '../../../leadership/queues/starvation.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { MAX_TEXT_DEPTH, measureJson } from '../../../shared/json-size.ts';
+import { requireQueueInScope } from '../../../shared/roles.ts';
+import { listPauses } from '../../../summaries/pauses.ts';
+import { rankQueues } from '../../../summaries/queues.ts';
+import { parseOptions } from '../../../tasks/options.ts';
+import { type ApiHandlers, type CallContext, implement } from '../../api.ts';
+import { formatCursor, invalidCursor, parseNameCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from '../read-consistency.ts';
+import { identifyCall } from '../repeated-calls.ts';
+import { requireRightToPauseCluster, requireRightToSettings } from './control.ts';
 
 const CURSOR_PREFIX = 'q:';
 

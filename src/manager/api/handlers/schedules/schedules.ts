@@ -1,30 +1,30 @@
 /** The routes that show and change schedules. spec.ts validates their definitions. */
 
-import { scheduledTaskView } from '../../../../cluster/queries/views.js';
-import { findDenial } from '../../../../model/access/permissions.js';
-import { canSee, scopeOf } from '../../../../model/access/scope.js';
-import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { scheduleId, type TaskId } from '../../../../model/ids.js';
-import { isFailing, RUN_ID_LENGTH, type Schedule } from '../../../../model/schedule.js';
-import { workflowOf } from '../../../../model/workflow.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { ScheduleBody, ScheduleView } from '../../../../protocol/schemas/schedules.js';
-import { randomString } from '../../../../shared/random.js';
-import type { Replica } from '../../../replica/replica.js';
-import { upcoming } from '../../../schedules/trigger.js';
-import { createWriterCheck } from '../../../services/volume-writers.js';
-import { scheduleNotFound } from '../../../shared/errors.js';
-import { takePage } from '../../../shared/page-size.js';
-import { type Caller, redactFor } from '../../../shared/roles.js';
-import { createMountCheck } from '../../../tasks/mount-writers.js';
-import { implement } from '../../api.js';
-import { formatCursor, parseNameCursor } from '../cursors.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, proposeForRevision, proposeOne, proposeOrThrow } from '../propose.js';
-import { DEFAULT_PAGE_SIZE, untilConsistent } from '../read-consistency.js';
-import { toError } from '../rejections.js';
-import { locateInSchedule, parseSchedule, toUpsertCommand } from './spec.js';
+import { scheduledTaskView } from '../../../../cluster/queries/views.ts';
+import { findDenial } from '../../../../model/access/permissions.ts';
+import { canSee, scopeOf } from '../../../../model/access/scope.ts';
+import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { scheduleId, type TaskId } from '../../../../model/ids.ts';
+import { isFailing, RUN_ID_LENGTH, type Schedule } from '../../../../model/schedule.ts';
+import { workflowOf } from '../../../../model/workflow.ts';
+import { fieldError } from '../../../../protocol/errors.ts';
+import type { ScheduleBody, ScheduleView } from '../../../../protocol/schemas/schedules.ts';
+import { randomString } from '../../../../shared/random.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { upcoming } from '../../../schedules/trigger.ts';
+import { createWriterCheck } from '../../../services/volume-writers.ts';
+import { scheduleNotFound } from '../../../shared/errors.ts';
+import { takePage } from '../../../shared/page-size.ts';
+import { type Caller, redactFor } from '../../../shared/roles.ts';
+import { createMountCheck } from '../../../tasks/mount-writers.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, parseNameCursor } from '../cursors.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES, proposeForRevision, proposeOne, proposeOrThrow } from '../propose.ts';
+import { DEFAULT_PAGE_SIZE, untilConsistent } from '../read-consistency.ts';
+import { toError } from '../rejections.ts';
+import { locateInSchedule, parseSchedule, toUpsertCommand } from './spec.ts';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;

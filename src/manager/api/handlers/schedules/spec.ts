@@ -3,33 +3,33 @@
  * trigger, which says when the schedule is due, and a template for the task of each run.
  */
 
-import { sameJson } from '../../../../cluster/codec/json.js';
-import { toTemplateInput } from '../../../../cluster/codec/payload.js';
-import type { CommandOf } from '../../../../model/command.js';
-import { type ScheduleId, scheduleId, type TaskId } from '../../../../model/ids.js';
-import type { Values } from '../../../../model/options/option.js';
-import { SCHEDULE_ROWS } from '../../../../model/options/schedule.js';
-import { TIME_ADVICE } from '../../../../model/options/types.js';
-import { type ScheduleSpec, type Trigger, toTriggerTime } from '../../../../model/schedule.js';
-import { type FullSpec, TIME_OPTION_NAMES } from '../../../../model/task.js';
+import { sameJson } from '../../../../cluster/codec/json.ts';
+import { toTemplateInput } from '../../../../cluster/codec/payload.ts';
+import type { CommandOf } from '../../../../model/command.ts';
+import { type ScheduleId, scheduleId, type TaskId } from '../../../../model/ids.ts';
+import type { Values } from '../../../../model/options/option.ts';
+import { SCHEDULE_ROWS } from '../../../../model/options/schedule.ts';
+import { TIME_ADVICE } from '../../../../model/options/types.ts';
+import { type ScheduleSpec, type Trigger, toTriggerTime } from '../../../../model/schedule.ts';
+import { type FullSpec, TIME_OPTION_NAMES } from '../../../../model/task.ts';
 import {
   type FieldPath,
   fieldError,
   fromProblem,
   nestError,
   type QuorateError,
-} from '../../../../protocol/errors.js';
-import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../../replica/replica.js';
-import { refuseAmbiguousWeekday, TriggerError } from '../../../schedules/cron.js';
-import { nextOccurrence } from '../../../schedules/trigger.js';
-import type { Caller } from '../../../shared/roles.js';
-import { parseOptions } from '../../../tasks/options.js';
-import { toTaskSpec, validateTask } from '../../../tasks/spec.js';
-import type { HandlersOptions } from '../options.js';
-import { requireLeadership } from '../read-consistency.js';
-import { locateRejection, toWorkflowSpec } from '../workflows/spec.js';
+} from '../../../../protocol/errors.ts';
+import type { ScheduleBody } from '../../../../protocol/schemas/schedules.ts';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { refuseAmbiguousWeekday, TriggerError } from '../../../schedules/cron.ts';
+import { nextOccurrence } from '../../../schedules/trigger.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { parseOptions } from '../../../tasks/options.ts';
+import { toTaskSpec, validateTask } from '../../../tasks/spec.ts';
+import type { HandlersOptions } from '../options.ts';
+import { requireLeadership } from '../read-consistency.ts';
+import { locateRejection, toWorkflowSpec } from '../workflows/spec.ts';
 
 /** `startWithin` must leave a run at least this much time to start, after the task's delay. */
 const MIN_START_MS = 1000;

@@ -3,16 +3,16 @@
  * quorum, because an empty or stale list would remove or misdirect traffic.
  */
 
-import { scopeOf } from '../../../../model/access/scope.js';
-import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
-import type { Replica } from '../../../replica/replica.js';
-import { listVisibleServices, requireVisibleService } from '../../../services/rights.js';
-import { listTraefikRouters } from '../../../services/routes.js';
-import { listEndpoints } from '../../../services/views.js';
-import { formatEndpoint } from '../../../shared/config.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
+import { scopeOf } from '../../../../model/access/scope.ts';
+import { findDefaultPort, getVersion, type Service } from '../../../../model/service.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { listVisibleServices, requireVisibleService } from '../../../services/rights.ts';
+import { listTraefikRouters } from '../../../services/routes.ts';
+import { listEndpoints } from '../../../services/views.ts';
+import { formatEndpoint } from '../../../shared/config.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
 
 export function discoveryHandlers({ replica, config, clock }: HandlersOptions) {
   return implement({

@@ -7,27 +7,27 @@
  * A command has a lease: the worker kills it if no call arrives for EXEC_LEASE_MS.
  */
 
-import { checkApplication } from '../../../../cluster/queries/deployments/applications.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import type { NodeId } from '../../../../model/ids.js';
-import { getVersion, type Service } from '../../../../model/service.js';
-import { shell } from '../../../../model/text/shell.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import { EXEC_LEASE_MS, EXEC_WAIT_MS } from '../../../../protocol/exec.js';
-import type { ExecProgress, ExecRequest, ExecResponse } from '../../../../protocol/schemas/exec.js';
-import { sleep } from '../../../../shared/clock.js';
-import { randomString } from '../../../../shared/random.js';
-import { stoppingError } from '../../../replica/errors.js';
-import type { Replica } from '../../../replica/replica.js';
-import { checkVersionRights, requireVisibleService } from '../../../services/rights.js';
-import { observeInOrder } from '../../../services/views.js';
-import { type Caller, getActor, outOfScope } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { NoResponse } from '../../workers/requests.js';
-import { forward } from '../forward.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES } from '../propose.js';
-import { findVisibleTask } from '../read-consistency.js';
+import { checkApplication } from '../../../../cluster/queries/deployments/applications.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import type { NodeId } from '../../../../model/ids.ts';
+import { getVersion, type Service } from '../../../../model/service.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import { EXEC_LEASE_MS, EXEC_WAIT_MS } from '../../../../protocol/exec.ts';
+import type { ExecProgress, ExecRequest, ExecResponse } from '../../../../protocol/schemas/exec.ts';
+import { sleep } from '../../../../shared/clock.ts';
+import { randomString } from '../../../../shared/random.ts';
+import { stoppingError } from '../../../replica/errors.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { checkVersionRights, requireVisibleService } from '../../../services/rights.ts';
+import { observeInOrder } from '../../../services/views.ts';
+import { type Caller, getActor, outOfScope } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { NoResponse } from '../../workers/requests.ts';
+import { forward } from '../forward.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES } from '../propose.ts';
+import { findVisibleTask } from '../read-consistency.ts';
 
 /** The size of a command is limited, because the audit log stores the whole command. */
 const MAX_COMMAND_BYTES = 16 << 10;

@@ -1,30 +1,30 @@
 /** The routes for the secrets of applications. No response contains the value of a secret. */
 
-import { checkApplication } from '../../../../cluster/queries/deployments/applications.js';
+import { checkApplication } from '../../../../cluster/queries/deployments/applications.ts';
 import {
   findSecretUsers,
   listOutdatedSecrets,
-} from '../../../../cluster/queries/services/secrets.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { scopeOf } from '../../../../model/access/scope.js';
-import { toWallTime } from '../../../../model/dates.js';
+} from '../../../../cluster/queries/services/secrets.ts';
+import type { ClusterState } from '../../../../cluster/state/state.ts';
+import { scopeOf } from '../../../../model/access/scope.ts';
+import { toWallTime } from '../../../../model/dates.ts';
 import {
   MAX_SECRET_BYTES,
   toSecretId,
   toSecretName,
   toSecretOwner,
-} from '../../../../model/secret.js';
-import { getVersion } from '../../../../model/service.js';
-import { addTo } from '../../../../model/util/multimap.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { SecretView } from '../../../../protocol/schemas/secrets.js';
-import { findBackupWarning } from '../../../alerts/backups.js';
-import { secretNotFound } from '../../../shared/errors.js';
-import { measureJson, requireSize } from '../../../shared/json-size.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeForRevision, proposeOrThrow } from '../propose.js';
-import { untilConsistent } from '../read-consistency.js';
+} from '../../../../model/secret.ts';
+import { getVersion } from '../../../../model/service.ts';
+import { addTo } from '../../../../model/util/multimap.ts';
+import { fieldError } from '../../../../protocol/errors.ts';
+import type { SecretView } from '../../../../protocol/schemas/secrets.ts';
+import { findBackupWarning } from '../../../alerts/backups.ts';
+import { secretNotFound } from '../../../shared/errors.ts';
+import { measureJson, requireSize } from '../../../shared/json-size.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeForRevision, proposeOrThrow } from '../propose.ts';
+import { untilConsistent } from '../read-consistency.ts';
 
 const MAX_REQUEST_BYTES = 1 << 20;
 

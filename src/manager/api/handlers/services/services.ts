@@ -1,25 +1,25 @@
 /** The routes that apply files, and that show, scale, restart and remove services. */
 
-import { findRollbackTarget } from '../../../../cluster/queries/services/services.js';
-import { scopeOf } from '../../../../model/access/scope.js';
-import type { Command } from '../../../../model/command.js';
-import type { Service } from '../../../../model/service.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import { randomString } from '../../../../shared/random.js';
-import { createSerialQueue } from '../../../../shared/serial-queue.js';
+import { findRollbackTarget } from '../../../../cluster/queries/services/services.ts';
+import { scopeOf } from '../../../../model/access/scope.ts';
+import type { Command } from '../../../../model/command.ts';
+import type { Service } from '../../../../model/service.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import { randomString } from '../../../../shared/random.ts';
+import { createSerialQueue } from '../../../../shared/serial-queue.ts';
 import {
   checkVersionRights,
   listVisibleServices,
   requireVisibleService,
-} from '../../../services/rights.js';
-import { toSummary, toView } from '../../../services/views.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import { applyManifest } from '../deployments/apply.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { untilConsistent } from '../read-consistency.js';
-import { identifyCall } from '../repeated-calls.js';
+} from '../../../services/rights.ts';
+import { toSummary, toView } from '../../../services/views.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import { applyManifest } from '../deployments/apply.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { untilConsistent } from '../read-consistency.ts';
+import { identifyCall } from '../repeated-calls.ts';
 
 export const REQUEST_ID_LENGTH = 16;
 

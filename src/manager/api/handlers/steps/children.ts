@@ -4,18 +4,18 @@
  */
 
 import { createHash } from 'node:crypto';
-import { toTemplate } from '../../../../cluster/commands/workflows/check-submit.js';
-import { getStepKey } from '../../../../cluster/queries/steps/history.js';
-import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
-import { findOutOfScope, scopeOf } from '../../../../model/access/scope.js';
-import type { TaskTemplate } from '../../../../model/task.js';
-import { withOptions } from '../../../../model/tasks/spec.js';
-import { MAX_WORKFLOW_BYTES, NO_LINKS } from '../../../../model/workflow.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
-import { ANONYMOUS, type Caller } from '../../../shared/roles.js';
-import type { SubmitDeps } from '../../../tasks/spec.js';
-import { toWorkflowSpec } from '../workflows/spec.js';
+import { toTemplate } from '../../../../cluster/commands/workflows/check-submit.ts';
+import { getStepKey } from '../../../../cluster/queries/steps/history.ts';
+import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.ts';
+import { findOutOfScope, scopeOf } from '../../../../model/access/scope.ts';
+import type { TaskTemplate } from '../../../../model/task.ts';
+import { withOptions } from '../../../../model/tasks/spec.ts';
+import { MAX_WORKFLOW_BYTES, NO_LINKS } from '../../../../model/workflow.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { ChildRequest } from '../../../../protocol/schemas/workers.ts';
+import { ANONYMOUS, type Caller } from '../../../shared/roles.ts';
+import type { SubmitDeps } from '../../../tasks/spec.ts';
+import { toWorkflowSpec } from '../workflows/spec.ts';
 
 /** The workflow of the children, as the parent's submitter would have submitted it. */
 export async function toChildren(

@@ -10,20 +10,20 @@ import {
   getStreamEnd,
   readSegments,
   type StreamOffset,
-} from '../../../../cluster/queries/steps/stream.js';
-import { headerOf } from '../../../../cluster/state/steps/records.js';
-import { isReset, type Segment } from '../../../../model/steps/stream.js';
-import { FINISHED, type Task } from '../../../../model/task.js';
-import { hasLongInteger } from '../../../../model/util/json-numbers.js';
-import type { StreamPage } from '../../../../protocol/schemas/task-streams.js';
-import type { Replica } from '../../../replica/replica.js';
-import { tooManyCalls } from '../../../shared/errors.js';
-import type { Caller } from '../../../shared/roles.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { getClusterRef, requireTask } from '../read-consistency.js';
-import { readTaskView } from '../tasks/view.js';
+} from '../../../../cluster/queries/steps/stream.ts';
+import { headerOf } from '../../../../cluster/state/steps/records.ts';
+import { isReset, type Segment } from '../../../../model/steps/stream.ts';
+import { FINISHED, type Task } from '../../../../model/task.ts';
+import { hasLongInteger } from '../../../../model/util/json-numbers.ts';
+import type { StreamPage } from '../../../../protocol/schemas/task-streams.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { tooManyCalls } from '../../../shared/errors.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { getClusterRef, requireTask } from '../read-consistency.ts';
+import { readTaskView } from '../tasks/view.ts';
 
 /** A page ends with the part that reaches this size. */
 const MAX_PAGE_BYTES = 256 << 10;

@@ -6,29 +6,29 @@
  * the writes of one run, and the `epoch` identifies that run.
  */
 
-import { findResumable } from '../../../../cluster/commands/steps/suspend.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
-import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
-import { taskId } from '../../../../model/ids.js';
+import { findResumable } from '../../../../cluster/commands/steps/suspend.ts';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/state/state.ts';
+import type { WriteReceipt, WriteRefusal } from '../../../../model/command.ts';
+import { taskId } from '../../../../model/ids.ts';
 import {
   type ChunkMark,
   type EntryWrite,
   HISTORY_LIMITS,
   type HistoryWrite,
   MAX_HISTORY_BYTES,
-} from '../../../../model/steps/history.js';
-import { isLongName, LONG_NAME_TOO_EARLY } from '../../../../model/steps/names.js';
-import { MAX_CHUNK_BYTES, type Segment } from '../../../../model/steps/stream.js';
-import { MAX_JSON_DEPTH, type TaskTemplate } from '../../../../model/task.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import { hasRule } from '../../../../model/versions.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
-import { findNextPlace } from '../../../../scheduler/order/resumed-tasks.js';
-import { measureJson } from '../../../shared/json-size.js';
-import { measureValue } from '../../../shared/value-size.js';
-import type { SubmitDeps } from '../../../tasks/spec.js';
-import { toChildren } from './children.js';
+} from '../../../../model/steps/history.ts';
+import { isLongName, LONG_NAME_TOO_EARLY } from '../../../../model/steps/names.ts';
+import { MAX_CHUNK_BYTES, type Segment } from '../../../../model/steps/stream.ts';
+import { MAX_JSON_DEPTH, type TaskTemplate } from '../../../../model/task.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.ts';
+import { findNextPlace } from '../../../../scheduler/order/resumed-tasks.ts';
+import { measureJson } from '../../../shared/json-size.ts';
+import { measureValue } from '../../../shared/value-size.ts';
+import type { SubmitDeps } from '../../../tasks/spec.ts';
+import { toChildren } from './children.ts';
 
 type Item = ReportsBody['items'][number];
 type Running = Extract<Item, { readonly state: 'running' }>;

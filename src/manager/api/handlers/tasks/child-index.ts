@@ -4,18 +4,18 @@
  * The deletes of one bulk change share an index, or each of them would repeat that search.
  */
 
-import { holdsTask } from '../../../../cluster/codec/records.js';
-import type { Reader } from '../../../../cluster/queries/workflows/workflows.js';
-import { findHead, OR_NEWER, readPackIf, Slot } from '../../../../cluster/state/tasks/finished.js';
-import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.js';
-import type { PackSummary, SlotGroup } from '../../../../cluster/state/tasks/pack-header.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
-import { MAX_CHILDREN } from '../../../../model/steps/history.js';
-import type { Task } from '../../../../model/task.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import { addTo } from '../../../../model/util/multimap.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireLeadership } from '../read-consistency.js';
+import { holdsTask } from '../../../../cluster/codec/records.ts';
+import type { Reader } from '../../../../cluster/queries/workflows/workflows.ts';
+import { findHead, OR_NEWER, readPackIf, Slot } from '../../../../cluster/state/tasks/finished.ts';
+import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.ts';
+import type { PackSummary, SlotGroup } from '../../../../cluster/state/tasks/pack-header.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
+import { MAX_CHILDREN } from '../../../../model/steps/history.ts';
+import type { Task } from '../../../../model/task.ts';
+import type { ClusterTime } from '../../../../model/time.ts';
+import { addTo } from '../../../../model/util/multimap.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { requireLeadership } from '../read-consistency.ts';
 
 const PACKS_PER_SLICE = 16;
 /** The id of a child, or of a member below that child, begins with `WORKFLOW:INDEX`. */

@@ -1,22 +1,22 @@
 /** Deletes one finished task at a user's request, together with its descendants. */
 
-import { checkRun } from '../../../../cluster/commands/access/permissions.js';
-import { checkPermission } from '../../../../cluster/commands/table.js';
-import { MAX_PURGED_TASKS } from '../../../../cluster/queries/tasks/retention.js';
-import { canSee, scopeOf } from '../../../../model/access/scope.js';
-import type { Command } from '../../../../model/command.js';
-import { getUndoState } from '../../../../model/steps/undo.js';
-import type { Task } from '../../../../model/task.js';
-import { hasRule } from '../../../../model/versions.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, proposeOrThrow, requireSuccess, withCaller } from '../propose.js';
-import { requireLeadership, requireTask } from '../read-consistency.js';
-import { ChildIndex } from './child-index.js';
-import { type Descendant, DescendantSearch } from './descendants.js';
+import { checkRun } from '../../../../cluster/commands/access/permissions.ts';
+import { checkPermission } from '../../../../cluster/commands/table.ts';
+import { MAX_PURGED_TASKS } from '../../../../cluster/queries/tasks/retention.ts';
+import { canSee, scopeOf } from '../../../../model/access/scope.ts';
+import type { Command } from '../../../../model/command.ts';
+import { getUndoState } from '../../../../model/steps/undo.ts';
+import type { Task } from '../../../../model/task.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { COMMAND_BYTES, proposeOrThrow, requireSuccess, withCaller } from '../propose.ts';
+import { requireLeadership, requireTask } from '../read-consistency.ts';
+import { ChildIndex } from './child-index.ts';
+import { type Descendant, DescendantSearch } from './descendants.ts';
 
 export function deleteHandlers({ replica, config }: HandlersOptions) {
   const { retryWindowMs } = config.limits;

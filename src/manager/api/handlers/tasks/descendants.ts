@@ -9,13 +9,13 @@
  * - A child names its `ancestors`, unless it was submitted before cluster version 11.
  */
 
-import { findTaskOrRemains, listMembers } from '../../../../cluster/queries/workflows/workflows.js';
-import { countRows, readRow } from '../../../../cluster/state/steps/records.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
-import { getUndoState } from '../../../../model/steps/undo.js';
-import type { Task } from '../../../../model/task.js';
-import type { Replica } from '../../../replica/replica.js';
-import { type ChildIndex, createReader, pauseSearch } from './child-index.js';
+import { findTaskOrRemains, listMembers } from '../../../../cluster/queries/workflows/workflows.ts';
+import { countRows, readRow } from '../../../../cluster/state/steps/records.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
+import { getUndoState } from '../../../../model/steps/undo.ts';
+import type { Task } from '../../../../model/task.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { type ChildIndex, createReader, pauseSearch } from './child-index.ts';
 
 /** The work between two pauses. A member counts as one unit. */
 const UNITS_PER_SLICE = 500;

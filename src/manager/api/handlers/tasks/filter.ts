@@ -1,11 +1,11 @@
-import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.js';
-import type { Scope } from '../../../../model/access/scope.js';
-import { type ClockSegment, toClusterTime } from '../../../../model/dates.js';
-import { isCondition } from '../../../../model/tasks/condition.js';
-import { getSelectedKind } from '../../../../model/tasks/kind.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import { timeMs } from '../../../tasks/options.js';
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/tasks/list.ts';
+import type { Scope } from '../../../../model/access/scope.ts';
+import { type ClockSegment, toClusterTime } from '../../../../model/dates.ts';
+import { isCondition } from '../../../../model/tasks/condition.ts';
+import { getSelectedKind } from '../../../../model/tasks/kind.ts';
+import { fieldError } from '../../../../protocol/errors.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import { timeMs } from '../../../tasks/options.ts';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(

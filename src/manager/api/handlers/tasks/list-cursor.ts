@@ -6,7 +6,7 @@
  * finishes. A cursor's `seq` is the last such number that the list has covered.
  */
 
-import { invalidCursor } from '../cursors.js';
+import { invalidCursor } from '../cursors.ts';
 
 /** The `seq` of a cursor at the beginning of its part, in either order. */
 export const START_SEQ = 0;

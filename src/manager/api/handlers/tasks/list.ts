@@ -14,15 +14,15 @@
  * but is never missed.
  */
 
-import type { Storage } from '../../../../../storage/storage.js';
+import type { Storage } from '../../../../../storage/storage.ts';
 import {
   decodeTaskIds,
   groupStart,
   packKey,
   parsePackKey,
   UNFINISHED_RANGE,
-} from '../../../../cluster/codec/records.js';
-import { FinishedSearch } from '../../../../cluster/queries/tasks/finished-search.js';
+} from '../../../../cluster/codec/records.ts';
+import { FinishedSearch } from '../../../../cluster/queries/tasks/finished-search.ts';
 import {
   compactJson,
   containsText,
@@ -30,29 +30,29 @@ import {
   listFromIndex,
   matches,
   type TaskQuery,
-} from '../../../../cluster/queries/tasks/list.js';
-import { findRetryCause, type RetryCause } from '../../../../cluster/queries/tasks/retrying.js';
-import { failureView, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.js';
-import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.js';
-import { findFinished, findHead } from '../../../../cluster/state/tasks/finished.js';
-import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.js';
-import type { TextReader } from '../../../../cluster/state/tasks/inputs-on-disk.js';
-import { payloadsOf } from '../../../../cluster/state/tasks/payloads.js';
-import { canSee, EVERYTHING, inScope } from '../../../../model/access/scope.js';
-import type { TaskId } from '../../../../model/ids.js';
+} from '../../../../cluster/queries/tasks/list.ts';
+import { findRetryCause, type RetryCause } from '../../../../cluster/queries/tasks/retrying.ts';
+import { failureView, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
+import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.ts';
+import { findFinished, findHead } from '../../../../cluster/state/tasks/finished.ts';
+import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.ts';
+import type { TextReader } from '../../../../cluster/state/tasks/inputs-on-disk.ts';
+import { payloadsOf } from '../../../../cluster/state/tasks/payloads.ts';
+import { canSee, EVERYTHING, inScope } from '../../../../model/access/scope.ts';
+import type { TaskId } from '../../../../model/ids.ts';
 import {
   FINISHED,
   type FullTask,
   TASKS_PER_UNFINISHED_PACK,
   type Task,
-} from '../../../../model/task.js';
-import type { Payload, PayloadReader } from '../../../../model/tasks/payload.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import type { Clock } from '../../../../shared/clock.js';
-import { payloadContains } from '../../../../shared/payload.js';
-import type { Replica } from '../../../replica/replica.js';
-import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.js';
-import { getFingerprint, isRootFailure, withRetryCause } from '../failures/fingerprint.js';
+} from '../../../../model/task.ts';
+import type { Payload, PayloadReader } from '../../../../model/tasks/payload.ts';
+import type { ClusterTime } from '../../../../model/time.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import { payloadContains } from '../../../../shared/payload.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.ts';
+import { getFingerprint, isRootFailure, withRetryCause } from '../failures/fingerprint.ts';
 import {
   type FinishedCursor,
   formatListCursor,
@@ -60,7 +60,7 @@ import {
   parseListCursor,
   START_SEQ,
   type UnfinishedCursor,
-} from './list-cursor.js';
+} from './list-cursor.ts';
 
 export interface TaskPage<View = TaskSnapshot> {
   readonly tasks: View[];

@@ -11,15 +11,15 @@
  * suspended in between.
  */
 
-import { decodeOutput, type EncodedOutput, skipOutput } from '../../../../client/tasks/output.js';
-import { toWallTime } from '../../../../model/dates.js';
-import type { Attempt, AttemptLog, OutputTail, Task } from '../../../../model/task.js';
-import { decodeTimes, findSince } from '../../../../model/tasks/output-times.js';
-import type { LogPage, LogResponse } from '../../../../protocol/schemas/logs.js';
-import { hasJoined } from '../../../membership/address-book.js';
-import type { CallContext } from '../../api.js';
-import type { NoResponse } from '../../workers/requests.js';
-import type { HandlersOptions } from '../options.js';
+import { decodeOutput, type EncodedOutput, skipOutput } from '../../../../client/tasks/output.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import type { Attempt, AttemptLog, OutputTail, Task } from '../../../../model/task.ts';
+import { decodeTimes, findSince } from '../../../../model/tasks/output-times.ts';
+import type { LogPage, LogResponse } from '../../../../protocol/schemas/logs.ts';
+import { hasJoined } from '../../../membership/address-book.ts';
+import type { CallContext } from '../../api.ts';
+import type { NoResponse } from '../../workers/requests.ts';
+import type { HandlersOptions } from '../options.ts';
 
 /** How long another manager can take to respond, beyond `waitMs`. */
 const RELAY_MS = 1500;

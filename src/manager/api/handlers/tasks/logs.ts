@@ -11,16 +11,16 @@
  * epoch.
  */
 
-import { decodeOutput } from '../../../../client/tasks/output.js';
-import { taskId } from '../../../../model/ids.js';
-import { type AttemptLog, FINISHED, type Task } from '../../../../model/task.js';
-import type { LogOffset, LogPage } from '../../../../protocol/schemas/logs.js';
-import { stoppingError } from '../../../replica/errors.js';
-import { tooManyCalls } from '../../../shared/errors.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { type CallContext, implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { findVisibleTask, requireTask, untilConsistent } from '../read-consistency.js';
+import { decodeOutput } from '../../../../client/tasks/output.ts';
+import { taskId } from '../../../../model/ids.ts';
+import { type AttemptLog, FINISHED, type Task } from '../../../../model/task.ts';
+import type { LogOffset, LogPage } from '../../../../protocol/schemas/logs.ts';
+import { stoppingError } from '../../../replica/errors.ts';
+import { tooManyCalls } from '../../../shared/errors.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { type CallContext, implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { findVisibleTask, requireTask, untilConsistent } from '../read-consistency.ts';
 import {
   type Chunk,
   END_OF_OUTPUT,
@@ -30,7 +30,7 @@ import {
   type LoggedAttempt,
   type ReadContext,
   readChunk,
-} from './log-chunks.js';
+} from './log-chunks.ts';
 
 /** Each reader can have 64 KiB in memory. http/log-pages.ts limits the larger pages. */
 const MAX_READERS = 500;

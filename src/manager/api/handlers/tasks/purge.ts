@@ -4,26 +4,26 @@
  * slices, and proposes one command for each slice that has something to delete.
  */
 
-import { holdsTask } from '../../../../cluster/codec/records.js';
-import { Needs } from '../../../../cluster/commands/tasks/purge.js';
+import { holdsTask } from '../../../../cluster/codec/records.ts';
+import { Needs } from '../../../../cluster/commands/tasks/purge.ts';
 import {
   isOlderThan,
   type PurgeSlice,
   selectPurge,
-} from '../../../../cluster/queries/tasks/retention.js';
-import type { Slot } from '../../../../cluster/state/tasks/finished.js';
-import type { SlotGroup } from '../../../../cluster/state/tasks/pack-header.js';
-import { EVERYTHING, inScope, scopeOf } from '../../../../model/access/scope.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { getSelectedKind, matchesKind } from '../../../../model/tasks/kind.js';
-import { hasRule } from '../../../../model/versions.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireQueueInScope } from '../../../shared/roles.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOrThrow } from '../propose.js';
-import { requireLeadership } from '../read-consistency.js';
+} from '../../../../cluster/queries/tasks/retention.ts';
+import type { Slot } from '../../../../cluster/state/tasks/finished.ts';
+import type { SlotGroup } from '../../../../cluster/state/tasks/pack-header.ts';
+import { EVERYTHING, inScope, scopeOf } from '../../../../model/access/scope.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import { getSelectedKind, matchesKind } from '../../../../model/tasks/kind.ts';
+import { hasRule } from '../../../../model/versions.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { requireQueueInScope } from '../../../shared/roles.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOrThrow } from '../propose.ts';
+import { requireLeadership } from '../read-consistency.ts';
 
 /** The time limit of one call. If tasks remain, the caller repeats the call. */
 const MAX_CALL_MS = 1000;

@@ -3,24 +3,24 @@
  * the caller, so it needs the caller's rights, and its id makes the call safe to repeat.
  */
 
-import { findMissingDependency } from '../../../../cluster/commands/tasks/retry-checks.js';
-import { isSame } from '../../../../cluster/queries/services/services.js';
-import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.js';
-import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
-import { listSecretIds } from '../../../../model/secret.js';
-import { MANAGERS_VARIABLE } from '../../../../model/services/managers-variable.js';
-import { FINISHED, type Run, type Task } from '../../../../model/task.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../../model/tasks/attempts.js';
-import { copyOptions, copyRunOptions } from '../../../../model/tasks/copy.js';
-import { shell } from '../../../../model/text/shell.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { SubmitResult, TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../../replica/replica.js';
-import { type Caller, redactFor } from '../../../shared/roles.js';
-import type { SubmitDeps } from '../../../tasks/spec.js';
-import { requireTask } from '../read-consistency.js';
-import { submitOne } from './submit.js';
+import { findMissingDependency } from '../../../../cluster/commands/tasks/retry-checks.ts';
+import { isSame } from '../../../../cluster/queries/services/services.ts';
+import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
+import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
+import { listSecretIds } from '../../../../model/secret.ts';
+import { MANAGERS_VARIABLE } from '../../../../model/services/managers-variable.ts';
+import { FINISHED, type Run, type Task } from '../../../../model/task.ts';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../../model/tasks/attempts.ts';
+import { copyOptions, copyRunOptions } from '../../../../model/tasks/copy.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { SubmitResult, TaskRequest } from '../../../../protocol/schemas/tasks.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { type Caller, redactFor } from '../../../shared/roles.ts';
+import type { SubmitDeps } from '../../../tasks/spec.ts';
+import { requireTask } from '../read-consistency.ts';
+import { submitOne } from './submit.ts';
 
 export async function rerunTask(
   deps: SubmitDeps,

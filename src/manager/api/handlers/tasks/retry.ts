@@ -3,25 +3,25 @@
  * then the search for the tasks that had ended because of it (workflows/cascades.ts).
  */
 
-import { taskBytes } from '../../../../cluster/state/sizes.js';
-import type { CommandOf, Outcome } from '../../../../model/command.js';
-import type { TaskId } from '../../../../model/ids.js';
-import type { Call } from '../../../../model/repeated-call.js';
-import { getCause } from '../../../../model/workflow.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import { RETRYABLE_CODES } from '../../../../protocol/repeats.js';
-import type { NamedRetry } from '../../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { type CallContext, implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { proposeOne, requireSuccess, withCaller } from '../propose.js';
-import { requireTask } from '../read-consistency.js';
-import { findRecordedCall, identifyCall } from '../repeated-calls.js';
-import { type Dependents, listOrRetryDependents } from '../workflows/cascades.js';
-import { checkRollbackDuringUpgrade } from '../workflows/rollbacks.js';
-import { readTaskView } from './view.js';
+import { taskBytes } from '../../../../cluster/state/sizes.ts';
+import type { CommandOf, Outcome } from '../../../../model/command.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import type { Call } from '../../../../model/repeated-call.ts';
+import { getCause } from '../../../../model/workflow.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import { RETRYABLE_CODES } from '../../../../protocol/repeats.ts';
+import type { NamedRetry } from '../../../../protocol/schemas/tasks.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { type CallContext, implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { proposeOne, requireSuccess, withCaller } from '../propose.ts';
+import { requireTask } from '../read-consistency.ts';
+import { findRecordedCall, identifyCall } from '../repeated-calls.ts';
+import { type Dependents, listOrRetryDependents } from '../workflows/cascades.ts';
+import { checkRollbackDuringUpgrade } from '../workflows/rollbacks.ts';
+import { readTaskView } from './view.ts';
 
 /** A retry whose command has been accepted, or whose task had succeeded already. */
 interface Begun {

@@ -7,16 +7,16 @@
  * waits for its outcome, and if it fails, all later batches fail with it.
  */
 
-import type { Outcome } from '../../../../model/command.js';
-import { taskId } from '../../../../model/ids.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { SubmitRequest, SubmitResult } from '../../../../protocol/schemas/tasks.js';
-import { ExpansionBudget } from '../../../shared/page-size.js';
-import type { Caller } from '../../../shared/roles.js';
-import { untilExpanded } from '../../../tasks/dependencies.js';
-import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.js';
-import { resolveConflict } from '../propose.js';
-import { STATE_FULL_RETRY_MS } from '../rejections.js';
+import type { Outcome } from '../../../../model/command.ts';
+import { taskId } from '../../../../model/ids.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { SubmitRequest, SubmitResult } from '../../../../protocol/schemas/tasks.ts';
+import { ExpansionBudget } from '../../../shared/page-size.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { untilExpanded } from '../../../tasks/dependencies.ts';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.ts';
+import { resolveConflict } from '../propose.ts';
+import { STATE_FULL_RETRY_MS } from '../rejections.ts';
 import {
   COMMAND_OVERHEAD,
   resolveId,
@@ -26,7 +26,7 @@ import {
   toRejectedResult,
   toResult,
   weighTask,
-} from './submit.js';
+} from './submit.ts';
 
 const MAX_BATCH_COMMANDS = 1000;
 const MAX_BATCH_BYTES = 256 << 10;

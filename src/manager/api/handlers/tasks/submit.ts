@@ -9,33 +9,33 @@
  * Workflows, schedules and services use the first two steps for their own tasks.
  */
 
-import { isCreator } from '../../../../cluster/commands/repeated-calls.js';
-import { isBeingCancelled } from '../../../../cluster/queries/tasks/cancellation.js';
-import { resultView } from '../../../../cluster/queries/views.js';
+import { isCreator } from '../../../../cluster/commands/repeated-calls.ts';
+import { isBeingCancelled } from '../../../../cluster/queries/tasks/cancellation.ts';
+import { resultView } from '../../../../cluster/queries/views.ts';
 import type {
   CommandOf,
   Rejection as CommandRejection,
   Outcome,
-} from '../../../../model/command.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
-import { FINISHED, type FullSpec, NO_RESULT } from '../../../../model/task.js';
-import { shell } from '../../../../model/text/shell.js';
-import { countTasks } from '../../../../model/workflow.js';
-import { type ErrorCode, fromProblem, QuorateError } from '../../../../protocol/errors.js';
+} from '../../../../model/command.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
+import { FINISHED, type FullSpec, NO_RESULT } from '../../../../model/task.ts';
+import { shell } from '../../../../model/text/shell.ts';
+import { countTasks } from '../../../../model/workflow.ts';
+import { type ErrorCode, fromProblem, QuorateError } from '../../../../protocol/errors.ts';
 import type {
   SubmitRequest,
   SubmitResult,
   TaskRequest,
-} from '../../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../../replica/replica.js';
-import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.js';
-import type { Caller } from '../../../shared/roles.js';
-import { untilExpanded } from '../../../tasks/dependencies.js';
-import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.js';
-import type { CallContext } from '../../api.js';
-import { requireSuccess, resolveConflict } from '../propose.js';
-import { findVisibleTask } from '../read-consistency.js';
-import { describeRejection, type Proposal } from '../rejections.js';
+} from '../../../../protocol/schemas/tasks.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { untilExpanded } from '../../../tasks/dependencies.ts';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.ts';
+import type { CallContext } from '../../api.ts';
+import { requireSuccess, resolveConflict } from '../propose.ts';
+import { findVisibleTask } from '../read-consistency.ts';
+import { describeRejection, type Proposal } from '../rejections.ts';
 
 /** The bytes that a command needs in addition to its task. */
 export const COMMAND_OVERHEAD = 64;

@@ -1,14 +1,14 @@
 /** The rules that `updateTask` and `updateTasks` share. */
 
-import type { CommandOf } from '../../../../model/command.js';
-import { getCorrectedMs, toOptionTime } from '../../../../model/dates.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { TIME_ADVICE } from '../../../../model/options/types.js';
-import type { Task } from '../../../../model/task.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { TaskUpdate } from '../../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../../replica/replica.js';
-import { timeMs } from '../../../tasks/options.js';
+import type { CommandOf } from '../../../../model/command.ts';
+import { getCorrectedMs, toOptionTime } from '../../../../model/dates.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import { TIME_ADVICE } from '../../../../model/options/types.ts';
+import type { Task } from '../../../../model/task.ts';
+import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
+import type { TaskUpdate } from '../../../../protocol/schemas/tasks.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { timeMs } from '../../../tasks/options.ts';
 
 /** The `runAt` of a task that may start at once. */
 const RUN_NOW = 0;

@@ -1,19 +1,19 @@
 /** Reports the CPU and memory that running tasks use, as their workers last measured it. */
 
-import type { TaskEntry } from '../../../../cluster/state/state.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
-import { queueOf } from '../../../../model/queue.js';
-import type { UnavailableUsage } from '../../../../model/tasks/usage.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import type { ServiceUsage, TaskUsage } from '../../../../protocol/schemas/usage.js';
-import type { MeasuredTask, TaskUsages } from '../../../leadership/tasks/usage.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireVisibleService } from '../../../services/rights.js';
-import type { Caller } from '../../../shared/roles.js';
-import { implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { requireLeadership, requireTask } from '../read-consistency.js';
+import type { TaskEntry } from '../../../../cluster/state/state.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.ts';
+import { queueOf } from '../../../../model/queue.ts';
+import type { UnavailableUsage } from '../../../../model/tasks/usage.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import type { ServiceUsage, TaskUsage } from '../../../../protocol/schemas/usage.ts';
+import type { MeasuredTask, TaskUsages } from '../../../leadership/tasks/usage.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { requireVisibleService } from '../../../services/rights.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { requireLeadership, requireTask } from '../read-consistency.ts';
 
 type UsageQuery = QueryOf<'getUsage'>;
 

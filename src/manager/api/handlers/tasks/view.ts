@@ -3,23 +3,23 @@
  * waiting.
  */
 
-import { taskWithDates } from '../../../../cluster/queries/dates.js';
-import { findRetryCause } from '../../../../cluster/queries/tasks/retrying.js';
-import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.js';
-import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
-import { findDenial } from '../../../../model/access/permissions.js';
-import { inScope, scopeOf } from '../../../../model/access/scope.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { taskId as toTaskId } from '../../../../model/ids.js';
-import type { PendingReason } from '../../../../model/queue.js';
-import { FINISHED, type Task } from '../../../../model/task.js';
-import { isCondition, matchesCondition } from '../../../../model/tasks/condition.js';
-import { summarizeError } from '../../../../model/tasks/error-text.js';
-import type { QueryOf } from '../../../../protocol/http.js';
-import type { TaskView } from '../../../../protocol/schemas/tasks.js';
-import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
-import type { Replica } from '../../../replica/replica.js';
-import { type Caller, redactFor } from '../../../shared/roles.js';
+import { taskWithDates } from '../../../../cluster/queries/dates.ts';
+import { findRetryCause } from '../../../../cluster/queries/tasks/retrying.ts';
+import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.ts';
+import { findDenial } from '../../../../model/access/permissions.ts';
+import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { taskId as toTaskId } from '../../../../model/ids.ts';
+import type { PendingReason } from '../../../../model/queue.ts';
+import { FINISHED, type Task } from '../../../../model/task.ts';
+import { isCondition, matchesCondition } from '../../../../model/tasks/condition.ts';
+import { summarizeError } from '../../../../model/tasks/error-text.ts';
+import type { QueryOf } from '../../../../protocol/http.ts';
+import type { TaskView } from '../../../../protocol/schemas/tasks.ts';
+import { findPendingReason } from '../../../../scheduler/explain/pending-reason.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import { type Caller, redactFor } from '../../../shared/roles.ts';
 
 export function getPendingReason(replica: Replica, id: string): PendingReason {
   const { state, leadership } = replica;

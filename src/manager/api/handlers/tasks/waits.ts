@@ -6,23 +6,23 @@
  * removes it.
  */
 
-import { findTask } from '../../../../cluster/queries/views.js';
-import { canSee, scopeOf } from '../../../../model/access/scope.js';
-import { isId, taskId as toTaskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/task.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { WaitRequest, WaitResult } from '../../../../protocol/schemas/waits.js';
-import { randomString } from '../../../../shared/random.js';
-import { replacePoll, type WaitSet } from '../../../leadership/tasks/wait-sets.js';
-import { SLICE_MS } from '../../../overload/work-queue.js';
-import { taskNotFound } from '../../../shared/errors.js';
-import { measureView } from '../../../shared/page-size.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { type CallContext, implement } from '../../api.js';
-import type { HandlersOptions } from '../options.js';
-import { requireLeadership } from '../read-consistency.js';
-import { hasStreamPage, readStreamPage } from '../steps/stream.js';
-import { endsWait, readTaskView } from './view.js';
+import { findTask } from '../../../../cluster/queries/views.ts';
+import { canSee, scopeOf } from '../../../../model/access/scope.ts';
+import { isId, taskId as toTaskId } from '../../../../model/ids.ts';
+import type { Task } from '../../../../model/task.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { WaitRequest, WaitResult } from '../../../../protocol/schemas/waits.ts';
+import { randomString } from '../../../../shared/random.ts';
+import { replacePoll, type WaitSet } from '../../../leadership/tasks/wait-sets.ts';
+import { SLICE_MS } from '../../../overload/work-queue.ts';
+import { taskNotFound } from '../../../shared/errors.ts';
+import { measureView } from '../../../shared/page-size.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { type CallContext, implement } from '../../api.ts';
+import type { HandlersOptions } from '../options.ts';
+import { requireLeadership } from '../read-consistency.ts';
+import { hasStreamPage, readStreamPage } from '../steps/stream.ts';
+import { endsWait, readTaskView } from './view.ts';
 
 /**
  * A page has two parts: the small results, and then the large results. Each part ends when it

@@ -3,20 +3,20 @@
  * of these finished tasks, so they are searched for and retried one batch at a time.
  */
 
-import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.js';
-import { taskBytes } from '../../../../cluster/state/sizes.js';
-import { canSee, scopeOf } from '../../../../model/access/scope.js';
-import type { CommandOf, Outcome, Rejection } from '../../../../model/command.js';
-import type { TaskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/task.js';
-import { must } from '../../../../model/util/invariant.js';
-import type { ErrorCode } from '../../../../protocol/errors.js';
-import type { TaskRejection } from '../../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../../shared/roles.js';
-import { withCaller } from '../propose.js';
-import { describeRejection } from '../rejections.js';
-import { checkRollbackDuringUpgrade } from './rollbacks.js';
+import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.ts';
+import { taskBytes } from '../../../../cluster/state/sizes.ts';
+import { canSee, scopeOf } from '../../../../model/access/scope.ts';
+import type { CommandOf, Outcome, Rejection } from '../../../../model/command.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import type { Task } from '../../../../model/task.ts';
+import { must } from '../../../../model/util/invariant.ts';
+import type { ErrorCode } from '../../../../protocol/errors.ts';
+import type { TaskRejection } from '../../../../protocol/schemas/tasks.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { Caller } from '../../../shared/roles.ts';
+import { withCaller } from '../propose.ts';
+import { describeRejection } from '../rejections.ts';
+import { checkRollbackDuringUpgrade } from './rollbacks.ts';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const MAX_REPORTED_REJECTIONS = 100;

@@ -6,7 +6,7 @@
  * exists, as after a purge.
  */
 
-import { collapse } from '../../../../cluster/queries/workflows/stages.js';
+import { collapse } from '../../../../cluster/queries/workflows/stages.ts';
 import {
   countActiveMembers,
   getCountedState,
@@ -14,21 +14,21 @@ import {
   memberView,
   type Reader,
   workflowView,
-} from '../../../../cluster/queries/workflows/workflows.js';
-import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
-import { toWallTime } from '../../../../model/dates.js';
-import type { TaskId } from '../../../../model/ids.js';
-import type { PendingReason } from '../../../../model/queue.js';
-import type { Condition, Task, WorkflowSpec } from '../../../../model/task.js';
+} from '../../../../cluster/queries/workflows/workflows.ts';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import type { TaskId } from '../../../../model/ids.ts';
+import type { PendingReason } from '../../../../model/queue.ts';
+import type { Condition, Task, WorkflowSpec } from '../../../../model/task.ts';
 import {
   getGraphMaxAge,
   type MemberState,
   workflowOf,
   workflowSize,
-} from '../../../../model/workflow.js';
-import type { WorkflowGraph, WorkflowStage } from '../../../../protocol/schemas/workflows.js';
-import type { Clock } from '../../../../shared/clock.js';
-import { type ListSource, TIME_SLICE_MS } from '../tasks/list.js';
+} from '../../../../model/workflow.ts';
+import type { WorkflowGraph, WorkflowStage } from '../../../../protocol/schemas/workflows.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import { type ListSource, TIME_SLICE_MS } from '../tasks/list.ts';
 
 const MAX_CACHED_GRAPHS = 16;
 /** The first elements of an array start first, so its start time is taken from only this many. */

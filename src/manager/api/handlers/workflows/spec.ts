@@ -6,14 +6,14 @@
  * The members are validated one by one, and then sorted so that each follows its dependencies.
  */
 
-import { toTemplate } from '../../../../cluster/commands/workflows/check-submit.js';
-import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.js';
-import type { Rejection } from '../../../../model/command.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
-import { TASK_ROWS } from '../../../../model/options/task.js';
-import { sortedKeys } from '../../../../model/options/types.js';
-import type { Dependency, FullSpec, ParameterValues } from '../../../../model/task.js';
-import { withOptions } from '../../../../model/tasks/spec.js';
+import { toTemplate } from '../../../../cluster/commands/workflows/check-submit.ts';
+import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.ts';
+import type { Rejection } from '../../../../model/command.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
+import { TASK_ROWS } from '../../../../model/options/task.ts';
+import { sortedKeys } from '../../../../model/options/types.ts';
+import type { Dependency, FullSpec, ParameterValues } from '../../../../model/task.ts';
+import { withOptions } from '../../../../model/tasks/spec.ts';
 import {
   dependencyId,
   MAX_ARRAY_SIZE,
@@ -21,8 +21,8 @@ import {
   MAX_EARLIER_DEPENDENCIES,
   MAX_WORKFLOW_EDGES,
   withId,
-} from '../../../../model/workflow.js';
-import { didYouMean } from '../../../../protocol/did-you-mean.js';
+} from '../../../../model/workflow.ts';
+import { didYouMean } from '../../../../protocol/did-you-mean.ts';
 import {
   type FieldPath,
   type FieldProblem,
@@ -30,9 +30,9 @@ import {
   fromProblem,
   nestError,
   QuorateError,
-} from '../../../../protocol/errors.js';
-import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.js';
-import type { Caller } from '../../../shared/roles.js';
+} from '../../../../protocol/errors.ts';
+import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.ts';
+import type { Caller } from '../../../shared/roles.ts';
 import {
   countElements,
   countOrderedWork,
@@ -43,10 +43,10 @@ import {
   validateIdLength,
   validateLinks,
   validateOrderedWork,
-} from '../../../tasks/dependencies.js';
-import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../../../tasks/options.js';
-import { fillKey } from '../../../tasks/parameters.js';
-import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.js';
+} from '../../../tasks/dependencies.ts';
+import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../../../tasks/options.ts';
+import { fillKey } from '../../../tasks/parameters.ts';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.ts';
 
 /** Members are validated and hashed in *slices* of this size. Other work runs between slices. */
 const SLICE_TASKS = 500;

@@ -3,7 +3,7 @@
  * called the owner here. The tasks that belong to the workflow are its members.
  */
 
-import { listChildFailures, listChildResults } from '../../../../cluster/queries/steps/history.js';
+import { listChildFailures, listChildResults } from '../../../../cluster/queries/steps/history.ts';
 import {
   countActiveMembers,
   getCountedState,
@@ -11,36 +11,36 @@ import {
   listResults,
   memberView,
   workflowView,
-} from '../../../../cluster/queries/workflows/workflows.js';
-import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
-import { findDenial } from '../../../../model/access/permissions.js';
-import { scopeOf } from '../../../../model/access/scope.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { taskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/task.js';
-import { readValue } from '../../../../model/tasks/payload.js';
-import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
-import { getCombination } from '../../../../model/workflow-parameters.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
-import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
-import type { Clock } from '../../../../shared/clock.js';
-import { tooManyCalls } from '../../../shared/errors.js';
-import { measureView } from '../../../shared/page-size.js';
-import { type Caller, requireOwnNode } from '../../../shared/roles.js';
-import { TaskIds } from '../../../tasks/ids.js';
-import { requireDuration } from '../../../tasks/options.js';
-import { implement } from '../../api.js';
-import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
-import { requireAttempt } from '../nodes/workers.js';
-import type { HandlersOptions } from '../options.js';
-import { DEFAULT_PAGE_SIZE, findVisibleTask, untilConsistent } from '../read-consistency.js';
-import { taskFilter } from '../tasks/filter.js';
-import { createListSource, readTaskPage } from '../tasks/list.js';
-import { hasEmptyLog } from '../tasks/log-chunks.js';
-import { submitSpec } from '../tasks/submit.js';
-import { WorkflowGraphs } from './graphs.js';
-import { locateRejection, toWorkflowSpec } from './spec.js';
+} from '../../../../cluster/queries/workflows/workflows.ts';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.ts';
+import { findDenial } from '../../../../model/access/permissions.ts';
+import { scopeOf } from '../../../../model/access/scope.ts';
+import { toWallTime } from '../../../../model/dates.ts';
+import { taskId } from '../../../../model/ids.ts';
+import type { Task } from '../../../../model/task.ts';
+import { readValue } from '../../../../model/tasks/payload.ts';
+import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.ts';
+import { getCombination } from '../../../../model/workflow-parameters.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { WorkflowView } from '../../../../protocol/schemas/workflows.ts';
+import { findPendingReason } from '../../../../scheduler/explain/pending-reason.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import { tooManyCalls } from '../../../shared/errors.ts';
+import { measureView } from '../../../shared/page-size.ts';
+import { type Caller, requireOwnNode } from '../../../shared/roles.ts';
+import { TaskIds } from '../../../tasks/ids.ts';
+import { requireDuration } from '../../../tasks/options.ts';
+import { implement } from '../../api.ts';
+import { formatCursor, parseCursor, parsePosition } from '../cursors.ts';
+import { requireAttempt } from '../nodes/workers.ts';
+import type { HandlersOptions } from '../options.ts';
+import { DEFAULT_PAGE_SIZE, findVisibleTask, untilConsistent } from '../read-consistency.ts';
+import { taskFilter } from '../tasks/filter.ts';
+import { createListSource, readTaskPage } from '../tasks/list.ts';
+import { hasEmptyLog } from '../tasks/log-chunks.ts';
+import { submitSpec } from '../tasks/submit.ts';
+import { WorkflowGraphs } from './graphs.ts';
+import { locateRejection, toWorkflowSpec } from './spec.ts';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;

@@ -1,12 +1,12 @@
-import { errorToOutcome } from '../../errors.js';
-import { codedFailure, type ExecutionOutcome, failure } from '../../executor.js';
-import type { AttemptOutput } from '../../output.js';
-import { isResultPurged } from '../../results.js';
-import { DockerApiError, type DockerClient } from '../client.js';
-import { isSha256 } from '../images/image.js';
-import { ImagePullError } from '../images/pull.js';
-import { PolicyError } from '../policy.js';
-import { ExitUnreportedError } from './unreported-exit.js';
+import { errorToOutcome } from '../../errors.ts';
+import { codedFailure, type ExecutionOutcome, failure } from '../../executor.ts';
+import type { AttemptOutput } from '../../output.ts';
+import { isResultPurged } from '../../results.ts';
+import { DockerApiError, type DockerClient } from '../client.ts';
+import { isSha256 } from '../images/image.ts';
+import { ImagePullError } from '../images/pull.ts';
+import { PolicyError } from '../policy.ts';
+import { ExitUnreportedError } from './unreported-exit.ts';
 
 export const NETWORK_NOT_FOUND = /network (\S+ )?not found/i;
 

@@ -3,14 +3,14 @@
  * process. The exit code is not enough for that. For example, a program that is stopped halfway
  * through its work by a restart of Docker often exits with 0.
  */
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { codedFailure, createOutcome, type ExecutionOutcome } from '../../executor.js';
-import type { AttemptOutput } from '../../output.js';
-import { succeedWith, type ValueFile } from '../../value-file.js';
-import type { AttemptContext } from '../context.js';
-import { findDetourLink, whileCopying } from '../mounts/detour.js';
-import { fetchValueFile } from '../results-archive.js';
-import { countMachineOomKills, findOomKill } from './oom-kills.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { codedFailure, createOutcome, type ExecutionOutcome } from '../../executor.ts';
+import type { AttemptOutput } from '../../output.ts';
+import { succeedWith, type ValueFile } from '../../value-file.ts';
+import type { AttemptContext } from '../context.ts';
+import { findDetourLink, whileCopying } from '../mounts/detour.ts';
+import { fetchValueFile } from '../results-archive.ts';
+import { countMachineOomKills, findOomKill } from './oom-kills.ts';
 
 /** 128 + SIGKILL */
 export const SIGKILL_EXIT_CODE = 137;

@@ -3,7 +3,7 @@
  * counters when it exits. The kernel's log still names the group of each victim.
  */
 import { closeSync, constants, openSync, readSync } from 'node:fs';
-import { tryReadFile } from '../../../../shared/try-read.js';
+import { tryReadFile } from '../../../../shared/try-read.ts';
 
 const MAX_RECORD_BYTES = 8192;
 /**

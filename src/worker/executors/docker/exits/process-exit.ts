@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
-import { type Clock, pause } from '../../../../shared/clock.js';
-import { type FirstProcess, listFirstProcesses } from '../networks/namespaces.js';
+import { type Clock, pause } from '../../../../shared/clock.ts';
+import { type FirstProcess, listFirstProcesses } from '../networks/namespaces.ts';
 
 const POLL_MS = 250;
 

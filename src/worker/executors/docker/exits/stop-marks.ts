@@ -15,7 +15,7 @@
  * address the container by its old name. So if both rename it at the same time, the second rename
  * fails, and no mark is lost.
  */
-import { DockerApiError, type DockerClient } from '../client.js';
+import { DockerApiError, type DockerClient } from '../client.ts';
 
 export type StopMark = 'interrupted' | 'ignoring';
 

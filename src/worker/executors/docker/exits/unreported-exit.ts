@@ -4,7 +4,7 @@
  * came, the task would stay `running` for ever, so the worker also looks for itself now and then.
  */
 import { readFileSync } from 'node:fs';
-import { type Clock, pause } from '../../../../shared/clock.js';
+import { type Clock, pause } from '../../../../shared/clock.ts';
 
 /**
  * The first check comes early, because the worker can notice that a process has ended only if it

@@ -8,22 +8,22 @@
  *   That includes the images that only older versions of services need.
  */
 import { readFileSync } from 'node:fs';
-import { replaceFileSync } from '../../../../../storage/files.js';
-import { LOCAL_IMAGE_PREFIX } from '../../../../model/services/local-images.js';
-import type { MonotonicTime, WallTime } from '../../../../model/time.js';
+import { replaceFileSync } from '../../../../../storage/files.ts';
+import { LOCAL_IMAGE_PREFIX } from '../../../../model/services/local-images.ts';
+import type { MonotonicTime, WallTime } from '../../../../model/time.ts';
 import {
   MAX_REPORTED_IMAGES,
   normalizeImageName,
   splitImageName,
-} from '../../../../protocol/image-name.js';
-import type { Clock } from '../../../../shared/clock.js';
-import type { Logger } from '../../../../shared/logger.js';
-import type { ImageDetails } from '../api-types.js';
-import type { DockerClient } from '../client.js';
-import type { ImageAdvisor } from './advisor.js';
-import { findDigest } from './image.js';
-import { keepBuild } from './kept-builds.js';
-import { type ImageRequest, isInRegistry } from './origin.js';
+} from '../../../../protocol/image-name.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { Logger } from '../../../../shared/logger.ts';
+import type { ImageDetails } from '../api-types.ts';
+import type { DockerClient } from '../client.ts';
+import type { ImageAdvisor } from './advisor.ts';
+import { findDigest } from './image.ts';
+import { keepBuild } from './kept-builds.ts';
+import { type ImageRequest, isInRegistry } from './origin.ts';
 
 interface PulledImage {
   /**

@@ -1,7 +1,7 @@
 /** Finds the directory whose disk fills up with images. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import type { EngineInfo } from '../api-types.js';
+import type { EngineInfo } from '../api-types.ts';
 
 const CTR_TIMEOUT_MS = 5000;
 /** The defaults of a containerd that runs as a service of its own. */

@@ -6,8 +6,8 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { machine, release } from 'node:os';
 import { posix } from 'node:path';
-import { readEntries } from '../../../../shared/tar.js';
-import type { DockerClient } from '../client.js';
+import { readEntries } from '../../../../shared/tar.ts';
+import type { DockerClient } from '../client.ts';
 
 /** Enough bytes to contain a script's `#!` line, or the name of a binary's dynamic loader. */
 const HEAD_BYTES = 4096;

@@ -3,12 +3,12 @@ import { posix } from 'node:path';
 import {
   MAX_IMAGE_VOLUME_CHARS,
   MAX_IMAGE_VOLUMES,
-} from '../../../../model/services/image-volumes.js';
-import { LOCAL_IMAGE_PREFIX } from '../../../../model/services/local-images.js';
-import type { ContainerRun } from '../../../../model/task.js';
-import { omitDefaultRegistry, splitImageName } from '../../../../protocol/image-name.js';
-import type { StartedContainer } from '../../executor.js';
-import type { ImageDetails } from '../api-types.js';
+} from '../../../../model/services/image-volumes.ts';
+import { LOCAL_IMAGE_PREFIX } from '../../../../model/services/local-images.ts';
+import type { ContainerRun } from '../../../../model/task.ts';
+import { omitDefaultRegistry, splitImageName } from '../../../../protocol/image-name.ts';
+import type { StartedContainer } from '../../executor.ts';
+import type { ImageDetails } from '../api-types.ts';
 
 const NANOSECONDS_PER_MS = 1e6;
 

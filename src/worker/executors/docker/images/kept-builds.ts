@@ -7,10 +7,10 @@
  * the new build, that name moves too. A tag that is moved in this way leaves the old image without
  * a name, where a rollback finds it until somebody runs `docker image prune`.
  */
-import { normalizeImageName, splitImageName } from '../../../../protocol/image-name.js';
-import type { ImageDetails } from '../api-types.js';
-import { DockerApiError, type DockerClient } from '../client.js';
-import { isInContainerdStore } from './image.js';
+import { normalizeImageName, splitImageName } from '../../../../protocol/image-name.ts';
+import type { ImageDetails } from '../api-types.ts';
+import { DockerApiError, type DockerClient } from '../client.ts';
+import { isInContainerdStore } from './image.ts';
 
 const SUFFIX = '-quorate-kept';
 

@@ -3,14 +3,14 @@
  * releases of Docker's containerd store show no difference between a local build and an image that
  * somebody has pulled or pushed by hand, so the engine is made to ask the registry.
  */
-import type { ContainerRun } from '../../../../model/task.js';
-import { splitImageName } from '../../../../protocol/image-name.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../../shared/clock.js';
-import type { ImageDetails } from '../api-types.js';
-import type { DockerClient } from '../client.js';
-import { isInContainerdStore, isSha256 } from './image.js';
-import { findRegistryLogin, toServerAddress } from './registry-login.js';
+import type { ContainerRun } from '../../../../model/task.ts';
+import { splitImageName } from '../../../../protocol/image-name.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { ImageDetails } from '../api-types.ts';
+import type { DockerClient } from '../client.ts';
+import { isInContainerdStore, isSha256 } from './image.ts';
+import { findRegistryLogin, toServerAddress } from './registry-login.ts';
 
 /** A node without a route to the registry delays the first start of a version by this much. */
 const REGISTRY_TIMEOUT_MS = 5000;

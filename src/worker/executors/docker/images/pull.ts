@@ -1,11 +1,11 @@
 /** Pulls an image, first with the application's login and then with the worker's own. */
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../../shared/clock.js';
-import type { ExecutorHooks } from '../../executor.js';
-import { SecretMask } from '../../secret-mask.js';
-import type { PullEvent } from '../api-types.js';
-import { DockerApiError, type DockerClient } from '../client.js';
-import { findRegistryLogin, toServerAddress } from './registry-login.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { ExecutorHooks } from '../../executor.ts';
+import { SecretMask } from '../../secret-mask.ts';
+import type { PullEvent } from '../api-types.ts';
+import { DockerApiError, type DockerClient } from '../client.ts';
+import { findRegistryLogin, toServerAddress } from './registry-login.ts';
 
 /** Each progress report is a write to the cluster's log. */
 const MIN_PROGRESS_INTERVAL_MS = 1000;

@@ -1,13 +1,13 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { getRegistry } from '../../../../protocol/image-name.js';
+import { getRegistry } from '../../../../protocol/image-name.ts';
 import {
   type DockerConfig,
   parseConfig,
   type RegistryLogin,
   readDockerConfig,
-} from '../docker-config.js';
+} from '../docker-config.ts';
 
 /** The key under which `docker login` stores Docker Hub's login. */
 const DOCKER_HUB = 'https://index.docker.io/v1/';

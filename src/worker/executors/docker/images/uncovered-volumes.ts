@@ -1,8 +1,8 @@
-import { describeRefusal, listUncovered } from '../../../../model/services/image-volumes.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { DockerClient } from '../client.js';
-import { PolicyError } from '../policy.js';
-import { listImageVolumes } from './image.js';
+import { describeRefusal, listUncovered } from '../../../../model/services/image-volumes.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { DockerClient } from '../client.ts';
+import { PolicyError } from '../policy.ts';
+import { listImageVolumes } from './image.ts';
 
 /**
  * Throws PolicyError if a new version of a service would lose the data in a VOLUME of its image.

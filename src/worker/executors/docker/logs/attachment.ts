@@ -1,6 +1,6 @@
-import type { Clock } from '../../../../shared/clock.js';
-import { type LogLine, readFrames } from './frames.js';
-import { MAX_COMPARED_BYTES } from './reader.js';
+import type { Clock } from '../../../../shared/clock.ts';
+import { type LogLine, readFrames } from './frames.ts';
+import { MAX_COMPARED_BYTES } from './reader.ts';
 
 /**
  * The live output of a running container, with the time at which each frame arrived. Frames are

@@ -16,16 +16,16 @@
  * Nothing is written before both places are certain (overlap.ts), so the caller can still fall
  * back on the whole log.
  */
-import type { WallTime } from '../../../../model/time.js';
-import { type Clock, pause } from '../../../../shared/clock.js';
-import type { OutputStream } from '../../exec/launcher.js';
-import type { AttemptOutput, StoredEnd } from '../../output.js';
-import { DockerApiError, type DockerClient } from '../client.js';
-import { Attachment } from './attachment.js';
-import { FirstLine } from './first-line.js';
-import { LINE_PART_BYTES, type LogLine } from './frames.js';
-import { countStored, countUnattached, type Line, splitLines, TOLERANCE_MS } from './overlap.js';
-import { LogReader, type LogReaderOptions } from './reader.js';
+import type { WallTime } from '../../../../model/time.ts';
+import { type Clock, pause } from '../../../../shared/clock.ts';
+import type { OutputStream } from '../../exec/launcher.ts';
+import type { AttemptOutput, StoredEnd } from '../../output.ts';
+import { DockerApiError, type DockerClient } from '../client.ts';
+import { Attachment } from './attachment.ts';
+import { FirstLine } from './first-line.ts';
+import { LINE_PART_BYTES, type LogLine } from './frames.ts';
+import { countStored, countUnattached, type Line, splitLines, TOLERANCE_MS } from './overlap.ts';
+import { LogReader, type LogReaderOptions } from './reader.ts';
 
 const STREAMS = ['stdout', 'stderr'] as const;
 

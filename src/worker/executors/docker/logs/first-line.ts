@@ -18,11 +18,11 @@
  *
  * All texts here are decoded as latin1, so that one character stands for one byte.
  */
-import type { WallTime } from '../../../../model/time.js';
-import { type Clock, pause } from '../../../../shared/clock.js';
-import type { OutputStream } from '../../exec/launcher.js';
-import { endsWithLineFeed, LINE_FEED, LINE_PART_BYTES, type LogLine } from './frames.js';
-import { type LogReader, MAX_COMPARED_BYTES } from './reader.js';
+import type { WallTime } from '../../../../model/time.ts';
+import { type Clock, pause } from '../../../../shared/clock.ts';
+import type { OutputStream } from '../../exec/launcher.ts';
+import { endsWithLineFeed, LINE_FEED, LINE_PART_BYTES, type LogLine } from './frames.ts';
+import { type LogReader, MAX_COMPARED_BYTES } from './reader.ts';
 
 /** The engine may log a line a little later than it sends the line to an attachment. */
 const LOOKUP_TRIES = 10;

@@ -1,6 +1,6 @@
 /** The format in which the engine's API sends the output and the log of a container. */
-import type { WallTime } from '../../../../model/time.js';
-import type { OutputStream } from '../../exec/launcher.js';
+import type { WallTime } from '../../../../model/time.ts';
+import type { OutputStream } from '../../exec/launcher.ts';
 
 const HEADER_BYTES = 8;
 /** Frames have at most 32 KiB. A much longer one means that the stream is corrupt. */

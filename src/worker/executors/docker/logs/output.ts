@@ -13,11 +13,11 @@
  * A worker that has only lost its connection to the engine always bridges the gap.
  */
 import { access, constants, stat } from 'node:fs/promises';
-import type { WallTime } from '../../../../model/time.js';
-import { type Clock, pause } from '../../../../shared/clock.js';
-import type { AttemptOutput, StoredEnd } from '../../output.js';
-import type { DockerClient, LogRange } from '../client.js';
-import { LogContinuation } from './continuation.js';
+import type { WallTime } from '../../../../model/time.ts';
+import { type Clock, pause } from '../../../../shared/clock.ts';
+import type { AttemptOutput, StoredEnd } from '../../output.ts';
+import type { DockerClient, LogRange } from '../client.ts';
+import { LogContinuation } from './continuation.ts';
 import {
   DroppedLineFeeds,
   LINE_FEED,
@@ -25,8 +25,8 @@ import {
   type OutputFrame,
   parseLogFrame,
   readFrames,
-} from './frames.js';
-import { readPodmanLog } from './podman.js';
+} from './frames.ts';
+import { readPodmanLog } from './podman.ts';
 
 /**
  * The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data.

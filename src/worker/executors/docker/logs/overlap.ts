@@ -13,9 +13,9 @@
  *
  * stdout and stderr are joined separately, because the sources may interleave them differently.
  */
-import type { WallTime } from '../../../../model/time.js';
-import type { OutputStream } from '../../exec/launcher.js';
-import type { LogLine } from './frames.js';
+import type { WallTime } from '../../../../model/time.ts';
+import type { OutputStream } from '../../exec/launcher.ts';
+import type { LogLine } from './frames.ts';
 
 /** How far apart the engine's and the worker's time of one line may be for the lines to match. */
 export const TOLERANCE_MS = 1000;

@@ -3,7 +3,7 @@
  * after it. So the worker reads the log from its file.
  */
 import { open } from 'node:fs/promises';
-import type { LogLine } from './frames.js';
+import type { LogLine } from './frames.ts';
 
 const CHUNK_BYTES = 65_536;
 /**

@@ -1,6 +1,6 @@
-import type { WallTime } from '../../../../model/time.js';
-import type { DockerClient, LogRange } from '../client.js';
-import { DroppedLineFeeds, LINE_FEED, type LogLine, parseLogFrame, readFrames } from './frames.js';
+import type { WallTime } from '../../../../model/time.ts';
+import type { DockerClient, LogRange } from '../client.ts';
+import { DroppedLineFeeds, LINE_FEED, type LogLine, parseLogFrame, readFrames } from './frames.ts';
 
 /** The most output of one source that is held in memory to be compared with another source. */
 export const MAX_COMPARED_BYTES = 2 << 20;

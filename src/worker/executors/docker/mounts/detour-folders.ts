@@ -1,8 +1,8 @@
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { type CleanerLock, lockAgainstCleaner } from '../../../../../system/cleaner-lock.js';
-import type { HostsFilesOptions } from '../networks/hosts-files.js';
+import { type CleanerLock, lockAgainstCleaner } from '../../../../../system/cleaner-lock.ts';
+import type { HostsFilesOptions } from '../networks/hosts-files.ts';
 
 /**
  * The directories with the links of detour.ts, one for each attempt that needs a link. They are kept

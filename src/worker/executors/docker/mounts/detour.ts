@@ -11,9 +11,9 @@
  */
 import { chmod, rename, rm, stat, symlink } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services/services.js';
-import type { Mount } from '../../../../model/task.js';
-import type { ContainerDetails } from '../api-types.js';
+import { isWithin } from '../../../../cluster/queries/services/services.ts';
+import type { Mount } from '../../../../model/task.ts';
+import type { ContainerDetails } from '../api-types.ts';
 
 const DETOUR_TARGET = '/.quorate-detour';
 const PREFIX = `${DETOUR_TARGET}/top`;

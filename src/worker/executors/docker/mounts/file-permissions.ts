@@ -3,13 +3,13 @@
  * worker may not be root, and because a rootless engine maps the ids of a container to other ids.
  */
 import { basename, dirname } from 'node:path';
-import type { Mount } from '../../../../model/task.js';
-import { packArchive } from '../../../../shared/tar.js';
-import type { ResolvedFile } from '../../../resources/attempt-resources.js';
-import type { DockerClient } from '../client.js';
-import { lookUpOwner } from '../results-archive.js';
-import { HELPER_TARGET, type Owner } from './image-files.js';
-import type { VolumeFile } from './volume-files.js';
+import type { Mount } from '../../../../model/task.ts';
+import { packArchive } from '../../../../shared/tar.ts';
+import type { ResolvedFile } from '../../../resources/attempt-resources.ts';
+import type { DockerClient } from '../client.ts';
+import { lookUpOwner } from '../results-archive.ts';
+import { HELPER_TARGET, type Owner } from './image-files.ts';
+import type { VolumeFile } from './volume-files.ts';
 
 /** Returns the ids of the owners that the files name. Throws if the container lacks one of them. */
 export async function findOwners(

@@ -6,19 +6,19 @@
 import { createHash } from 'node:crypto';
 import { lstat, opendir, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
-import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.js';
-import type { Mount } from '../../../../model/task.js';
-import { MAX_VOLUMES } from '../../../../model/volume.js';
-import type { UserIds } from '../../../resources/attempt-resources.js';
-import { markOwned } from '../../volume-access.js';
-import type { ContainerPolicy } from '../policy.js';
+import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.ts';
+import type { Mount } from '../../../../model/task.ts';
+import { MAX_VOLUMES } from '../../../../model/volume.ts';
+import type { UserIds } from '../../../resources/attempt-resources.ts';
+import { markOwned } from '../../volume-access.ts';
+import type { ContainerPolicy } from '../policy.ts';
 import {
   type CopyResult,
   copyImageFiles,
   type ImageSource,
   isEmptyForEngine,
-} from './image-files.js';
-import { choosePermissions, hasOtherOwner, openToUser, setPermissions } from './volume-owner.js';
+} from './image-files.ts';
+import { choosePermissions, hasOtherOwner, openToUser, setPermissions } from './volume-owner.ts';
 
 export interface FillOptions extends ImageSource {
   /** The user that the task or the worker's policy names, or null for the image's. */

@@ -2,12 +2,12 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
-import type { Mount } from '../../../../model/task.js';
-import { type ArchiveWriter, createArchive, readEntries } from '../../../../shared/tar.js';
-import type { DockerClient } from '../client.js';
-import { findUser } from '../results-archive.js';
-import { readDirectory, type Visitor } from './read-directory.js';
-import { createParents, findMissingParents } from './volume-files.js';
+import type { Mount } from '../../../../model/task.ts';
+import { type ArchiveWriter, createArchive, readEntries } from '../../../../shared/tar.ts';
+import type { DockerClient } from '../client.ts';
+import { findUser } from '../results-archive.ts';
+import { readDirectory, type Visitor } from './read-directory.ts';
+import { createParents, findMissingParents } from './volume-files.ts';
 
 export interface ImageSource {
   readonly docker: DockerClient;

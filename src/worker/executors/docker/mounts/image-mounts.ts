@@ -22,15 +22,15 @@
 import { constants, type Stats } from 'node:fs';
 import { lstat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services/services.js';
-import type { Mount } from '../../../../model/task.js';
-import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.js';
-import { DockerApiError } from '../client.js';
-import { PolicyError } from '../policy.js';
-import { type FillOptions, fillDirectory, fillVolume } from './fill.js';
-import { type LateMounts, prepareLateMounts } from './late-mounts.js';
-import { putRestoredFile } from './restored-file.js';
-import { classifyPath } from './volume-files.js';
+import { isWithin } from '../../../../cluster/queries/services/services.ts';
+import type { Mount } from '../../../../model/task.ts';
+import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.ts';
+import { DockerApiError } from '../client.ts';
+import { PolicyError } from '../policy.ts';
+import { type FillOptions, fillDirectory, fillVolume } from './fill.ts';
+import { type LateMounts, prepareLateMounts } from './late-mounts.ts';
+import { putRestoredFile } from './restored-file.ts';
+import { classifyPath } from './volume-files.ts';
 
 export interface ImageMountOptions extends FillOptions {
   readonly image: string;

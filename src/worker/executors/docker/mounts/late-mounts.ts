@@ -8,8 +8,8 @@
  */
 import { chmod, mkdir, symlink } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services/services.js';
-import type { Mount } from '../../../../model/task.js';
+import { isWithin } from '../../../../cluster/queries/services/services.ts';
+import type { Mount } from '../../../../model/task.ts';
 
 const LINKS_TARGET = '/.quorate-links';
 /** In the container, this is a path of depth 2 to the root directory. */

@@ -1,12 +1,12 @@
 import { stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services/services.js';
-import type { Mount } from '../../../../model/task.js';
-import { packArchive } from '../../../../shared/tar.js';
-import type { DockerClient } from '../client.js';
-import { findUser } from '../results-archive.js';
-import { HELPER_TARGET } from './image-files.js';
-import { classifyPath, createParents, findMissingParents } from './volume-files.js';
+import { isWithin } from '../../../../cluster/queries/services/services.ts';
+import type { Mount } from '../../../../model/task.ts';
+import { packArchive } from '../../../../shared/tar.ts';
+import type { DockerClient } from '../client.ts';
+import { findUser } from '../results-archive.ts';
+import { HELPER_TARGET } from './image-files.ts';
+import { classifyPath, createParents, findMissingParents } from './volume-files.ts';
 
 /**
  * Creates the missing mount points for those `mounts` that lie inside a volume. The engine cannot

@@ -1,9 +1,9 @@
 /** Reads the files below a directory of a container, which the engine sends as a tar archive. */
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
-import { type Header, readEntries } from '../../../../shared/tar.js';
-import { type DockerClient, NO_TIMEOUT } from '../client.js';
-import { getPathStat } from '../results-archive.js';
+import { type Header, readEntries } from '../../../../shared/tar.ts';
+import { type DockerClient, NO_TIMEOUT } from '../client.ts';
+import { getPathStat } from '../results-archive.ts';
 
 /** Called for each entry of an archive. A visitor does not have to read the entry's content. */
 export type Visitor = (header: Header, content: AsyncIterable<Uint8Array>) => Promise<void>;

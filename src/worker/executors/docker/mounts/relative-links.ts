@@ -15,10 +15,10 @@
  * be changed.
  */
 import { posix } from 'node:path';
-import { type NewEntry, packArchive } from '../../../../shared/tar.js';
-import { DockerApiError, type DockerClient, ORIGINAL_IMAGE_LABEL } from '../client.js';
-import { readEntry } from '../images/executables.js';
-import { listImageVolumes } from '../images/image.js';
+import { type NewEntry, packArchive } from '../../../../shared/tar.ts';
+import { DockerApiError, type DockerClient, ORIGINAL_IMAGE_LABEL } from '../client.ts';
+import { readEntry } from '../images/executables.ts';
+import { listImageVolumes } from '../images/image.ts';
 
 /** Linux follows no more links than this in one path. */
 const MAX_LINKS = 40;

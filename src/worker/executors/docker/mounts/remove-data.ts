@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
-import { packArchive } from '../../../../shared/tar.js';
-import type { DockerClient } from '../client.js';
-import { HELPER_TARGET } from './image-files.js';
+import { packArchive } from '../../../../shared/tar.ts';
+import type { DockerClient } from '../client.ts';
+import { HELPER_TARGET } from './image-files.ts';
 
 /**
  * Lets the engine remove the directory `data` of a deleted volume, whose files belong to the users

@@ -1,10 +1,10 @@
 import { lstat, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createArchive } from '../../../../shared/tar.js';
-import type { RestoredFile } from '../../../resources/attempt-resources.js';
-import { findUser } from '../results-archive.js';
-import { HELPER_TARGET, type ImageSource } from './image-files.js';
-import { hasOtherOwner } from './volume-owner.js';
+import { createArchive } from '../../../../shared/tar.ts';
+import type { RestoredFile } from '../../../resources/attempt-resources.ts';
+import { findUser } from '../results-archive.ts';
+import { HELPER_TARGET, type ImageSource } from './image-files.ts';
+import { hasOtherOwner } from './volume-owner.ts';
 
 /**
  * Writes a file from a backup, such as a database's dump, into a container's volume. The engine

@@ -6,12 +6,12 @@
  */
 import { chmod, lstat, mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { isWithin } from '../../../../cluster/queries/services/services.js';
-import type { Mount } from '../../../../model/task.js';
-import { packArchive } from '../../../../shared/tar.js';
-import type { ResolvedFile } from '../../../resources/attempt-resources.js';
-import type { DockerClient } from '../client.js';
-import { findUser } from '../results-archive.js';
+import { isWithin } from '../../../../cluster/queries/services/services.ts';
+import type { Mount } from '../../../../model/task.ts';
+import { packArchive } from '../../../../shared/tar.ts';
+import type { ResolvedFile } from '../../../resources/attempt-resources.ts';
+import type { DockerClient } from '../client.ts';
+import { findUser } from '../results-archive.ts';
 
 export interface VolumeFile extends ResolvedFile {
   /** Its path on this machine. */

@@ -7,14 +7,14 @@
  */
 import { chmod, chown, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
-import { packArchive } from '../../../../shared/tar.js';
-import { DockerUnavailableError } from '../client.js';
+import { packArchive } from '../../../../shared/tar.ts';
+import { DockerUnavailableError } from '../client.ts';
 import {
   type CopyResult,
   HELPER_TARGET,
   type ImageSource,
   type Permissions,
-} from './image-files.js';
+} from './image-files.ts';
 
 const ROOT_UID = 0;
 const GROUP_WRITE = 0o020;

@@ -3,10 +3,10 @@
  * workers on one engine. Each container lists its writable directories in a label.
  */
 import { realpath, stat } from 'node:fs/promises';
-import type { Mount } from '../../../../model/task.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { describeConflict, type WriteAccess, withParents } from '../../../resources/directories.js';
-import type { DockerClient } from '../client.js';
+import type { Mount } from '../../../../model/task.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { describeConflict, type WriteAccess, withParents } from '../../../resources/directories.ts';
+import type { DockerClient } from '../client.ts';
 
 /** The label with the WriteAccess list of a container, which every worker on the engine reads. */
 export const WRITES_LABEL = 'quorate.writes';

@@ -4,12 +4,12 @@ import { constants, existsSync, mkdtempSync, readFileSync } from 'node:fs';
 import { mkdir, open, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { type CleanerLock, lockAgainstCleaner } from '../../../../../system/cleaner-lock.js';
+import { type CleanerLock, lockAgainstCleaner } from '../../../../../system/cleaner-lock.ts';
 import {
   type ApplicationHosts,
   type HostEntry,
   isLoopbackHost,
-} from '../../../../model/services/addresses.js';
+} from '../../../../model/services/addresses.ts';
 
 const LOCAL_LINES = '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n';
 /** The lines after this one come from the worker, not from the leader. */

@@ -3,9 +3,9 @@
  * container's network namespace (docs/decisions/services.md#a-service-keeps-its-addresses).
  */
 import { readdir } from 'node:fs/promises';
-import { sleep, systemClock } from '../../../../shared/clock.js';
-import { tryReadFile } from '../../../../shared/try-read.js';
-import { run } from './system-tools.js';
+import { sleep, systemClock } from '../../../../shared/clock.ts';
+import { tryReadFile } from '../../../../shared/try-read.ts';
+import { run } from './system-tools.ts';
 
 /** Matches the status of a process whose id is 1 in a nested PID namespace. */
 const FIRST_IN_NAMESPACE = /^NSpid:.*\d\t1$/m;

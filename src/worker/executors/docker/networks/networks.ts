@@ -12,19 +12,19 @@
  * network at any time.
  */
 import { createHash } from 'node:crypto';
-import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
-import type { InstanceOptions } from '../../../../model/service.js';
-import type { ApplicationHosts } from '../../../../model/services/addresses.js';
-import type { ContainerRun } from '../../../../model/task.js';
-import type { Logger } from '../../../../shared/logger.js';
-import { createSerialQueue } from '../../../../shared/serial-queue.js';
-import type { ContainerSummary } from '../api-types.js';
-import { DockerApiError, type DockerClient } from '../client.js';
-import { PolicyError } from '../policy.js';
-import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
-import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.js';
-import { type NetworkUse, ServiceAddresses } from './service-addresses.js';
-import { getFirstHost, getLowerHalf, getMiddle } from './subnets.js';
+import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.ts';
+import type { InstanceOptions } from '../../../../model/service.ts';
+import type { ApplicationHosts } from '../../../../model/services/addresses.ts';
+import type { ContainerRun } from '../../../../model/task.ts';
+import type { Logger } from '../../../../shared/logger.ts';
+import { createSerialQueue } from '../../../../shared/serial-queue.ts';
+import type { ContainerSummary } from '../api-types.ts';
+import { DockerApiError, type DockerClient } from '../client.ts';
+import { PolicyError } from '../policy.ts';
+import { HostsFiles, type HostsFilesOptions } from './hosts-files.ts';
+import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.ts';
+import { type NetworkUse, ServiceAddresses } from './service-addresses.ts';
+import { getFirstHost, getLowerHalf, getMiddle } from './subnets.ts';
 
 /** On a network, the name of its application. */
 const APPLICATION_LABEL = 'quorate.application';

@@ -7,8 +7,8 @@
  * rules match only bridges whose names begin with `quorate`, so they stay when the worker stops.
  */
 
-import { tryReadFile } from '../../../../shared/try-read.js';
-import { run } from './system-tools.js';
+import { tryReadFile } from '../../../../shared/try-read.ts';
+import { run } from './system-tools.ts';
 
 /** The bridge of an application's network has this name, followed by eight hexadecimal digits. */
 export const BRIDGE_PREFIX = 'quorate';

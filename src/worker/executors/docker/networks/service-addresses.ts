@@ -6,15 +6,15 @@
  * `handOver` adds its addresses to the network namespace of a healthy instance of the same service.
  * So one container can hold several addresses.
  */
-import type { ContainerSummary } from '../api-types.js';
-import { AddressMoves } from './address-moves.js';
+import type { ContainerSummary } from '../api-types.ts';
+import { AddressMoves } from './address-moves.ts';
 import {
   changeAddress,
   findNamespaces,
   flushArpCaches,
   type NetworkNamespace,
-} from './namespaces.js';
-import { chooseAddress, isInUpperHalf, sortAddresses } from './subnets.js';
+} from './namespaces.ts';
+import { chooseAddress, isInUpperHalf, sortAddresses } from './subnets.ts';
 
 /** On a container, the IP address that its worker has chosen, or nothing. */
 export const ADDRESS_LABEL = 'quorate.address';

@@ -1,10 +1,10 @@
 /** Defines a handler that works in batches. The worker collects the batches in batcher.ts. */
-import { checkOptions } from '../../../../client/check-options.js';
-import { parseDurationOption } from '../../../../client/duration.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { AnySchema, HandlerContext, OutputOf } from '../../../../protocol/handlers.js';
-import { ATTEMPT } from '../current-attempt.js';
-import type { BatchLimits } from './collector.js';
+import { checkOptions } from '../../../../client/check-options.ts';
+import { parseDurationOption } from '../../../../client/duration.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { AnySchema, HandlerContext, OutputOf } from '../../../../protocol/handlers.ts';
+import { ATTEMPT } from '../current-attempt.ts';
+import type { BatchLimits } from './collector.ts';
 
 /** The second argument of a batch's `run`. */
 export interface BatchContext {

@@ -6,10 +6,10 @@
  * occupies a slot, so the worker's slots bound the memory of all batches together.
  */
 import { AsyncResource } from 'node:async_hooks';
-import type { Clock } from '../../../../shared/clock.js';
-import type { BatchSettings } from './batched.js';
-import { type Batch, Collector } from './collector.js';
-import { type BatchItem, sendBatch } from './send.js';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { BatchSettings } from './batched.ts';
+import { type Batch, Collector } from './collector.ts';
+import { type BatchItem, sendBatch } from './send.ts';
 
 export class Batcher {
   readonly #collector: Collector<BatchSettings, BatchItem>;

@@ -6,8 +6,8 @@
  * batcher.ts closes a batch as soon as it is due. ../processes/batches.ts first waits for a process.
  */
 
-import { getOrCreate } from '../../../../model/util/multimap.js';
-import type { Clock, Timer } from '../../../../shared/clock.js';
+import { getOrCreate } from '../../../../model/util/multimap.ts';
+import type { Clock, Timer } from '../../../../shared/clock.ts';
 
 export interface BatchLimits {
   readonly size: number;

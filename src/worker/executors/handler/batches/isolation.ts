@@ -12,10 +12,10 @@
  * - The single calls may be too many for the receiver. That is not the fault of an item, so a
  *   RetryAfterError from such a call uses up no attempt, within the limit of single-calls.ts.
  */
-import { hasRetryAfter, RETRY_AFTER_ERROR } from '../../../../model/tasks/attempts.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { MAX_CHAIN_LENGTH } from '../../describe-thrown.js';
-import type { ExecutionOutcome } from '../../executor.js';
+import { hasRetryAfter, RETRY_AFTER_ERROR } from '../../../../model/tasks/attempts.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { MAX_CHAIN_LENGTH } from '../../describe-thrown.ts';
+import type { ExecutionOutcome } from '../../executor.ts';
 
 /** An item with many attempts runs alone after this many failures, instead of waiting for its last. */
 const MAX_FAILURES_IN_BATCHES = 3;

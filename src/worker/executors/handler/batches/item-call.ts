@@ -5,11 +5,11 @@
  * second 90. But the leader counts from the start of the attempt, and would take the item for stuck
  * soon after second 60. So at second 60, the item's progress tells the leader why it is still running.
  */
-import { LATE_CALL_IN_BATCH } from '../../../../model/tasks/attempts.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../../../shared/clock.js';
-import type { ExecutionOutcome, ExecutorHooks, StopReason } from '../../executor.js';
-import { toItemOutcome } from './isolation.js';
+import { LATE_CALL_IN_BATCH } from '../../../../model/tasks/attempts.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../../../shared/clock.ts';
+import type { ExecutionOutcome, ExecutorHooks, StopReason } from '../../executor.ts';
+import { toItemOutcome } from './isolation.ts';
 
 /** The leader's own margin covers a shorter wait. */
 const MIN_ANNOUNCED_WAIT_MS = 1000;

@@ -3,12 +3,12 @@
  * Nothing here repeats a call: isolation.ts explains how a bad item is found.
  */
 import { AsyncResource } from 'node:async_hooks';
-import type { HandlerContext } from '../../../../protocol/handlers.js';
-import { isError } from '../../describe-thrown.js';
-import { codedError, StoppedError } from '../../errors.js';
-import { abortAndWatch } from '../abort.js';
-import { type CodeOwner, runAs } from '../current-attempt.js';
-import type { BatchSettings } from './batched.js';
+import type { HandlerContext } from '../../../../protocol/handlers.ts';
+import { isError } from '../../describe-thrown.ts';
+import { codedError, StoppedError } from '../../errors.ts';
+import { abortAndWatch } from '../abort.ts';
+import { type CodeOwner, runAs } from '../current-attempt.ts';
+import type { BatchSettings } from './batched.ts';
 
 /** One attempt in a batch. */
 export interface BatchItem {

@@ -7,18 +7,18 @@
  * postponed until the same time, without a call. A refusal is free only until the receiver has
  * refused every call for an hour, because the items would otherwise be postponed without end.
  */
-import { Semaphore } from '../../../../client/semaphore.js';
-import { hasRetryAfter } from '../../../../model/tasks/attempts.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../../shared/clock.js';
+import { Semaphore } from '../../../../client/semaphore.ts';
+import { hasRetryAfter } from '../../../../model/tasks/attempts.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../../shared/clock.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
   finishedAttempt,
   type Reservation,
-} from '../../executor.js';
-import { nameRetryAfter } from './isolation.js';
+} from '../../executor.ts';
+import { nameRetryAfter } from './isolation.ts';
 
 /** The limit for one handler on one worker. It fits into a usual pool of ten connections. */
 const MAX_SINGLE_CALLS = 8;

@@ -2,8 +2,8 @@
  * Each item occupies a slot while it waits, so the worker's settings limit the size of a batch. The
  * messages of the errors here continue the words "the handler module".
  */
-import type { Logger } from '../../../../shared/logger.js';
-import type { HandlerInfo } from '../describe.js';
+import type { Logger } from '../../../../shared/logger.ts';
+import type { HandlerInfo } from '../describe.ts';
 
 const SLOTS_PER_THREAD = 1;
 

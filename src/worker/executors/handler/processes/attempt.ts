@@ -1,11 +1,11 @@
-import type { Handlers } from '../../../../protocol/handlers.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../../shared/clock.js';
-import type { Logger } from '../../../../shared/logger.js';
-import { decodeToValues } from '../../../../shared/payload.js';
-import { readProperty } from '../../describe-thrown.js';
-import { codedError } from '../../errors.js';
-import type { OutputStream } from '../../exec/launcher.js';
+import type { Handlers } from '../../../../protocol/handlers.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { Logger } from '../../../../shared/logger.ts';
+import { decodeToValues } from '../../../../shared/payload.ts';
+import { readProperty } from '../../describe-thrown.ts';
+import { codedError } from '../../errors.ts';
+import type { OutputStream } from '../../exec/launcher.ts';
 import {
   asUnstarted,
   createOutcome,
@@ -15,15 +15,15 @@ import {
   type ResultReader,
   type RunningAttempt,
   withOutput,
-} from '../../executor.js';
-import { AttemptOutput } from '../../output.js';
-import { ResultBudget } from '../../result-budget.js';
-import { requireKept } from '../../results.js';
-import { getProcessDecoder, hasExactValues } from '../../value-rule.js';
-import { createHandlerExecutor } from '../handler.js';
-import { reportProgress } from '../progress.js';
-import type { CallMember, ProcessCall, ProcessContext } from './call.js';
-import { type Message, packValue, protocolError, unpackJson, unpackValue } from './messages.js';
+} from '../../executor.ts';
+import { AttemptOutput } from '../../output.ts';
+import { ResultBudget } from '../../result-budget.ts';
+import { requireKept } from '../../results.ts';
+import { getProcessDecoder, hasExactValues } from '../../value-rule.ts';
+import { createHandlerExecutor } from '../handler.ts';
+import { reportProgress } from '../progress.ts';
+import type { CallMember, ProcessCall, ProcessContext } from './call.ts';
+import { type Message, packValue, protocolError, unpackJson, unpackValue } from './messages.ts';
 
 // Importing the shared silent logger would make `quorate worker --help` load pino.
 const silentLogger: Logger = { log() {}, child: () => silentLogger };

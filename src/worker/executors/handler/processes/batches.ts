@@ -12,15 +12,15 @@
  *    whose one call goes to the process.
  * 4. The process is free again when the last item has released its reservation.
  */
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../../shared/clock.js';
-import type { Executor, Reservation } from '../../executor.js';
-import { batched } from '../batches/batched.js';
-import { type Batch, type BatchLimits, Collector } from '../batches/collector.js';
-import { mustRunAlone } from '../batches/isolation.js';
-import { SingleCalls } from '../batches/single-calls.js';
-import { createStart } from './attempt.js';
-import type { ProcessCall } from './call.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import type { Executor, Reservation } from '../../executor.ts';
+import { batched } from '../batches/batched.ts';
+import { type Batch, type BatchLimits, Collector } from '../batches/collector.ts';
+import { mustRunAlone } from '../batches/isolation.ts';
+import { SingleCalls } from '../batches/single-calls.ts';
+import { createStart } from './attempt.ts';
+import type { ProcessCall } from './call.ts';
 
 /**
  * How long the call waits for an item that is slow to start, for example because its checkpoints

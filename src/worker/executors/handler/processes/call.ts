@@ -8,20 +8,20 @@
  *   2. After the stop timeout, an interrupt, if the reason and the process allow one.
  *   3. The process is retired, and so killed. After an interrupt, that happens in any case.
  */
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../../../shared/clock.js';
-import type { Logger } from '../../../../shared/logger.js';
-import type { OutputStream } from '../../exec/launcher.js';
-import type { StopReason } from '../../executor.js';
-import { SecretMask } from '../../secret-mask.js';
-import type { BatchContext } from '../batches/batched.js';
-import { type Message, packValue, parseFailure, protocolError, unpackValue } from './messages.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock, Timer } from '../../../../shared/clock.ts';
+import type { Logger } from '../../../../shared/logger.ts';
+import type { OutputStream } from '../../exec/launcher.ts';
+import type { StopReason } from '../../executor.ts';
+import { SecretMask } from '../../secret-mask.ts';
+import type { BatchContext } from '../batches/batched.ts';
+import { type Message, packValue, parseFailure, protocolError, unpackValue } from './messages.ts';
 import {
   type HandlerProcess,
   IGNORED_STOP,
   KILL_WAIT_MS,
   type ProcessListener,
-} from './process.js';
+} from './process.ts';
 
 /** A process has no steps, so it uses the same part of a context as a batch does. */
 export type ProcessContext = BatchContext['items'][number];

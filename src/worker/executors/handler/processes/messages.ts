@@ -3,21 +3,21 @@
  */
 
 import { types } from 'node:util';
-import { isFields } from '../../../../client/short-forms.js';
-import { isId } from '../../../../model/ids.js';
-import type { StackFrame } from '../../../../model/task.js';
-import { formatStack } from '../../../../model/tasks/error-text.js';
-import { must } from '../../../../model/util/invariant.js';
-import { ParsedJson, toPrintedNumber } from '../../../../model/util/json-numbers.js';
-import { compactJson, readFieldText } from '../../../../model/util/json-text.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { decodeValue } from '../../../../shared/payload.js';
-import { foreignFrames } from '../../describe-thrown.js';
-import { PostponeError, RetryAfterError } from '../../errors.js';
-import { hasExactValues } from '../../value-rule.js';
-import { parseBatchLimits } from '../batches/batched.js';
-import type { BatchLimits } from '../batches/collector.js';
-import type { HandlerInfo } from '../describe.js';
+import { isFields } from '../../../../client/short-forms.ts';
+import { isId } from '../../../../model/ids.ts';
+import type { StackFrame } from '../../../../model/task.ts';
+import { formatStack } from '../../../../model/tasks/error-text.ts';
+import { must } from '../../../../model/util/invariant.ts';
+import { ParsedJson, toPrintedNumber } from '../../../../model/util/json-numbers.ts';
+import { compactJson, readFieldText } from '../../../../model/util/json-text.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { decodeValue } from '../../../../shared/payload.ts';
+import { foreignFrames } from '../../describe-thrown.ts';
+import { PostponeError, RetryAfterError } from '../../errors.ts';
+import { hasExactValues } from '../../value-rule.ts';
+import { parseBatchLimits } from '../batches/batched.ts';
+import type { BatchLimits } from '../batches/collector.ts';
+import type { HandlerInfo } from '../describe.ts';
 
 export const MAX_LINE_BYTES = 8 << 20;
 const MAX_HANDLERS = 10_000;

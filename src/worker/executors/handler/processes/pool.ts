@@ -3,21 +3,21 @@
  * processes. An attempt first reserves a slot in a process (process.ts), and then runs there
  * (attempt.ts, call.ts). The items of a batch share one slot (batches.ts).
  */
-import { isLinux } from '../../../../../system/platform.js';
-import type { Handler } from '../../../../protocol/handlers.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.js';
-import type { Isolation, ProcessLauncher } from '../../exec/launcher.js';
-import { ProcessGroup } from '../../exec/process-group.js';
-import { ProcessReaper } from '../../exec/reaper.js';
-import { Supervisor } from '../../exec/supervisor.js';
-import { type Executor, failure, finishedAttempt, type Reservation } from '../../executor.js';
-import type { HandlerInfo } from '../describe.js';
-import { createStart } from './attempt.js';
-import { ProcessBatches, type ProcessReservation } from './batches.js';
-import { ProcessCall } from './call.js';
-import type { Ready } from './messages.js';
-import { HandlerProcess, KILL_WAIT_MS, type ProcessOptions } from './process.js';
+import { isLinux } from '../../../../../system/platform.ts';
+import type { Handler } from '../../../../protocol/handlers.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.ts';
+import type { Isolation, ProcessLauncher } from '../../exec/launcher.ts';
+import { ProcessGroup } from '../../exec/process-group.ts';
+import { ProcessReaper } from '../../exec/reaper.ts';
+import { Supervisor } from '../../exec/supervisor.ts';
+import { type Executor, failure, finishedAttempt, type Reservation } from '../../executor.ts';
+import type { HandlerInfo } from '../describe.ts';
+import { createStart } from './attempt.ts';
+import { ProcessBatches, type ProcessReservation } from './batches.ts';
+import { ProcessCall } from './call.ts';
+import type { Ready } from './messages.ts';
+import { HandlerProcess, KILL_WAIT_MS, type ProcessOptions } from './process.ts';
 
 /**
  * The pause before restarting a process that ended without having served a task. The pause doubles

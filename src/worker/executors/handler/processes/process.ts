@@ -2,15 +2,15 @@ import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { constants, tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
-import { OUTPUT_HEADING } from '../../../../model/tasks/error-text.js';
-import { stringifyJson } from '../../../../model/util/json-numbers.js';
-import { parseToken } from '../../../../protocol/token.js';
-import type { Clock, Timer } from '../../../../shared/clock.js';
-import type { Logger } from '../../../../shared/logger.js';
-import { oomScoreAdjFor } from '../../../resources/cgroups.js';
-import type { OutputStream, ProcessLauncher, Program, ProgramExit } from '../../exec/launcher.js';
-import { explainStartError } from '../../exec/start-error.js';
-import { signalName } from '../../signals.js';
+import { OUTPUT_HEADING } from '../../../../model/tasks/error-text.ts';
+import { stringifyJson } from '../../../../model/util/json-numbers.ts';
+import { parseToken } from '../../../../protocol/token.ts';
+import type { Clock, Timer } from '../../../../shared/clock.ts';
+import type { Logger } from '../../../../shared/logger.ts';
+import { oomScoreAdjFor } from '../../../resources/cgroups.ts';
+import type { OutputStream, ProcessLauncher, Program, ProgramExit } from '../../exec/launcher.ts';
+import { explainStartError } from '../../exec/start-error.ts';
+import { signalName } from '../../signals.ts';
 import {
   type Message,
   MessageReader,
@@ -18,8 +18,8 @@ import {
   processError,
   protocolError,
   type Ready,
-} from './messages.js';
-import { WorkerOutput } from './worker-output.js';
+} from './messages.ts';
+import { WorkerOutput } from './worker-output.ts';
 
 /** How long a process may take to exit after the end of its input. */
 const EXIT_GRACE_MS = 2000;

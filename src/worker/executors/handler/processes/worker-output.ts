@@ -1,5 +1,5 @@
-import type { OutputStream } from '../../exec/launcher.js';
-import { MaskedStream, SecretMask } from '../../secret-mask.js';
+import type { OutputStream } from '../../exec/launcher.ts';
+import { MaskedStream, SecretMask } from '../../secret-mask.ts';
 
 const STREAMS = ['stdout', 'stderr'] as const;
 

@@ -15,11 +15,11 @@
  *
  * While the run does nothing but wait in this way, its timeout is paused.
  */
-import { MAX_WAIT_IN_SLOT_MS, MAX_WAIT_MS } from '../../../../model/steps/history.js';
-import type { Call, StepsHost } from './calls.js';
-import type { NewEntry } from './history.js';
-import { markDelayed } from './limiter-waits.js';
-import type { Replay } from './replay.js';
+import { MAX_WAIT_IN_SLOT_MS, MAX_WAIT_MS } from '../../../../model/steps/history.ts';
+import type { Call, StepsHost } from './calls.ts';
+import type { NewEntry } from './history.ts';
+import { markDelayed } from './limiter-waits.ts';
+import type { Replay } from './replay.ts';
 
 /** The steps of one run that wait for their next try. */
 export class Backoffs {

@@ -4,22 +4,22 @@
  * run. steps.ts has the whole model.
  */
 import { AsyncLocalStorage, type AsyncResource } from 'node:async_hooks';
-import { STEP_MOVED } from '../../../../model/services/probation.js';
-import type { HistoryWrite, SuspendRequest } from '../../../../model/steps/history.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/handlers.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { Clock } from '../../../../shared/clock.js';
-import { type Decoder, encodeValue } from '../../../../shared/payload.js';
-import { readProperty } from '../../describe-thrown.js';
-import { codedError, NonRetryableError, type StoppedError } from '../../errors.js';
-import { type HistoryPort, type StopReason, safeString } from '../../executor.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.js';
-import type { CallKind, Note } from './replay.js';
-import { toDerivedName } from './requests.js';
-import type { RetryPolicy } from './retries.js';
-import type { TryStream } from './try-stream.js';
+import { STEP_MOVED } from '../../../../model/services/probation.ts';
+import type { HistoryWrite, SuspendRequest } from '../../../../model/steps/history.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/handlers.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import { type Decoder, encodeValue } from '../../../../shared/payload.ts';
+import { readProperty } from '../../describe-thrown.ts';
+import { codedError, NonRetryableError, type StoppedError } from '../../errors.ts';
+import { type HistoryPort, type StopReason, safeString } from '../../executor.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.ts';
+import type { CallKind, Note } from './replay.ts';
+import { toDerivedName } from './requests.ts';
+import type { RetryPolicy } from './retries.ts';
+import type { TryStream } from './try-stream.ts';
 
 /**
  * What the steps need of their attempt. When another attempt continues the run, all members are

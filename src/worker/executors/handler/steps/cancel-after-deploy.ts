@@ -13,9 +13,9 @@
  * 2. The history becomes `charge, cancel, validate`. `assignTurn` makes this run and all later runs
  *    answer `validate` before the cancel all the same.
  */
-import type { Call } from './calls.js';
-import type { Replay, StoredCall } from './replay.js';
-import type { Turns } from './replay-order.js';
+import type { Call } from './calls.ts';
+import type { Replay, StoredCall } from './replay.ts';
+import type { Turns } from './replay-order.ts';
 
 /**
  * How many added steps in a row a cancel waits for. There is a limit because renamed steps look

@@ -12,8 +12,8 @@
  *   tell which body such a listener stops.
  */
 
-import { isObserved, peekReason, WATCHED_MEMBERS } from '../abort.js';
-import { type Scope, scopes } from './calls.js';
+import { isObserved, peekReason, WATCHED_MEMBERS } from '../abort.ts';
+import { type Scope, scopes } from './calls.ts';
 
 /** Sets `wasAborted` in the scopes of the bodies that a cancel may have cut short. */
 export class CancelWatch {

@@ -23,10 +23,10 @@
  *    last value becomes the recorded value of the read.
  */
 import { isDeepStrictEqual } from 'node:util';
-import type { CheckpointValue, ChunkMark } from '../../../../model/steps/history.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import { hashEmitter } from './chunk-marks.js';
-import type { Note, Replay } from './replay.js';
+import type { CheckpointValue, ChunkMark } from '../../../../model/steps/history.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import { hashEmitter } from './chunk-marks.ts';
+import type { Note, Replay } from './replay.ts';
 
 /** The value of a checkpoint, or null if the checkpoint has never been set. */
 type Payload = SerializedValue | null;

@@ -7,7 +7,7 @@
  * a greeting, cannot depend on a checkpoint, and may well have another text in each try.
  */
 import { createHash, hash } from 'node:crypto';
-import type { ChunkMark } from '../../../../model/steps/history.js';
+import type { ChunkMark } from '../../../../model/steps/history.ts';
 
 /** The name of a step can be long, and every checkpoint of the step would repeat that name. */
 export const hashEmitter = (step: string): string => hash('sha256', step, 'base64url');

@@ -6,9 +6,9 @@
  * A handler that never calls a step or a wait is never replayed, and needs no history. So notes are
  * held back until the first other entry is written.
  */
-import { type Call, toEntry } from './calls.js';
-import type { HistorySync, NewEntry } from './history.js';
-import type { Note } from './replay.js';
+import { type Call, toEntry } from './calls.ts';
+import type { HistorySync, NewEntry } from './history.ts';
+import type { Note } from './replay.ts';
 
 export class EntryWriter {
   readonly #sync: HistorySync;

@@ -9,7 +9,7 @@
  *
  * The same applies to an instance in the value of a step (stored-values.ts).
  */
-import { listPrototypes } from '../../../../model/util/class-members.js';
+import { listPrototypes } from '../../../../model/util/class-members.ts';
 
 interface Copy {
   /** The classes of the original that the copy lacks. */

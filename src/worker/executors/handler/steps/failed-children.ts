@@ -3,17 +3,17 @@
  * worker adds the error's class and fields to its report, and the parent's worker rebuilds the
  * error for `getFailedChildren`.
  */
-import { MAX_ERROR_DETAILS_CHARS } from '../../../../model/steps/history.js';
-import type { SerializedError } from '../../../../model/task.js';
-import type { FailedChild } from '../../../../protocol/handlers.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import type { ExecutionOutcome } from '../../executor.js';
-import { readPages } from '../../results.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { hasExactValues } from '../../value-rule.js';
-import type { StepsHost } from './calls.js';
-import { toDerivedName } from './requests.js';
-import { restoreError, restoreExactError, type StoredError, storeError } from './stored-errors.js';
+import { MAX_ERROR_DETAILS_CHARS } from '../../../../model/steps/history.ts';
+import type { SerializedError } from '../../../../model/task.ts';
+import type { FailedChild } from '../../../../protocol/handlers.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import type { ExecutionOutcome } from '../../executor.ts';
+import { readPages } from '../../results.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { hasExactValues } from '../../value-rule.ts';
+import type { StepsHost } from './calls.ts';
+import { toDerivedName } from './requests.ts';
+import { restoreError, restoreExactError, type StoredError, storeError } from './stored-errors.ts';
 
 /**
  * The size limit for all errors of one call together. A list of 10,000 failed children must still

@@ -6,10 +6,10 @@
  * again each time. So a handler may use either steps or `context.emit`. Whichever comes second
  * fails the task, which shows the mistake in the first test instead of after the first crash.
  */
-import { HANDLER_STEP } from '../../../../model/steps/stream.js';
-import { codedError } from '../../errors.js';
-import type { StreamWriter } from './stream-writer.js';
-import type { TryHooks, TryStream } from './try-stream.js';
+import { HANDLER_STEP } from '../../../../model/steps/stream.ts';
+import { codedError } from '../../errors.ts';
+import type { StreamWriter } from './stream-writer.ts';
+import type { TryHooks, TryStream } from './try-stream.ts';
 
 export const createMixedEmitError = (): Error =>
   codedError(

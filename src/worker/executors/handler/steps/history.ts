@@ -11,14 +11,14 @@ import {
   type HistoryPage,
   type HistoryWrite,
   MAX_WRITE_ENTRIES,
-} from '../../../../model/steps/history.js';
-import { measureName } from '../../../../model/steps/names.js';
-import { describeEmitter, type Segment } from '../../../../model/steps/stream.js';
-import { measureSegments } from '../../../../model/steps/stream-size.js';
-import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
-import { type Clock, sleep } from '../../../../shared/clock.js';
-import { codedError } from '../../errors.js';
-import type { HistoryPort } from '../../executor.js';
+} from '../../../../model/steps/history.ts';
+import { measureName } from '../../../../model/steps/names.ts';
+import { describeEmitter, type Segment } from '../../../../model/steps/stream.ts';
+import { measureSegments } from '../../../../model/steps/stream-size.ts';
+import type { ChildRequest } from '../../../../protocol/schemas/workers.ts';
+import { type Clock, sleep } from '../../../../shared/clock.ts';
+import { codedError } from '../../errors.ts';
+import type { HistoryPort } from '../../executor.ts';
 
 /** The size limit of a write. A single value that is larger gets a write of its own. */
 const MAX_WRITE_CHARS = 1 << 20;

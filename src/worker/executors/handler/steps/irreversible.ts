@@ -9,12 +9,12 @@
  * get an `undo` that fails, so that their failure leaves the undoing outstanding. So does a step that
  * is under way, or has failed, when the handler declares its first `undo`.
  */
-import { MAX_ENTRIES } from '../../../../model/steps/history.js';
-import { hasTaskRule } from '../../../../model/steps/task-rules.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { codedError, NonRetryableError } from '../../errors.js';
-import type { Call } from './calls.js';
-import { type Replay, type StoredCall, toKey, type Undoable } from './replay.js';
+import { MAX_ENTRIES } from '../../../../model/steps/history.ts';
+import { hasTaskRule } from '../../../../model/steps/task-rules.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { codedError, NonRetryableError } from '../../errors.ts';
+import type { Call } from './calls.ts';
+import { type Replay, type StoredCall, toKey, type Undoable } from './replay.ts';
 
 const ADVICE =
   'Give the step an undo that throws if the step has had its effect. If a failure of the step never has an effect, write undo: () => {}. Then retry the task';

@@ -9,9 +9,9 @@ import {
   isInstance,
   listClassMembers,
   listPrototypes,
-} from '../../../../model/util/class-members.js';
-import { readProperty } from '../../describe-thrown.js';
-import { type Fields, type Shape, SYMBOLS } from './restored-values.js';
+} from '../../../../model/util/class-members.ts';
+import { readProperty } from '../../describe-thrown.ts';
+import { type Fields, type Shape, SYMBOLS } from './restored-values.ts';
 
 /** Whether an object keeps its content outside its fields, as a Response does. */
 export const isOpaque = (value: object): boolean =>

@@ -4,7 +4,7 @@
  * handler goes on nevertheless, the worker appends how long it had awaited, which resumes the task.
  */
 
-import type { Clock, Timer } from '../../../../shared/clock.js';
+import type { Clock, Timer } from '../../../../shared/clock.ts';
 
 const MIN_LINGER_MS = 1000;
 /** A run lingers for this many times the longest await that is known. */

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
-import type { AnySchema } from '../../../../protocol/handlers.js';
+import type { AnySchema } from '../../../../protocol/handlers.ts';
 
 /**
  * A task's input after its schema has parsed it. A schema can depend on the time or generate a

@@ -1,7 +1,7 @@
-import type { StoppedError } from '../../errors.js';
-import type { StopReason } from '../../executor.js';
-import type { Call, RunEnd } from './calls.js';
-import type { EntryWriter } from './entry-writer.js';
+import type { StoppedError } from '../../errors.ts';
+import type { StopReason } from '../../executor.ts';
+import type { Call, RunEnd } from './calls.ts';
+import type { EntryWriter } from './entry-writer.ts';
 
 /** What all the parts of a run share. */
 export interface SharedRun {

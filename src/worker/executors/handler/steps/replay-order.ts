@@ -1,4 +1,4 @@
-import { Heap } from '../../../../cluster/state/util/heap.js';
+import { Heap } from '../../../../cluster/state/util/heap.ts';
 
 interface Outcome {
   readonly index: number;

@@ -15,8 +15,8 @@
  * - Before the run skips a stored answer whose call has not been made, the handler gets all the
  *   turns that the bursts have saved. The handler may be reading a file on its way to that call.
  */
-import type { HistoryEntry } from '../../../../model/steps/history.js';
-import type { Clock } from '../../../../shared/clock.js';
+import type { HistoryEntry } from '../../../../model/steps/history.ts';
+import type { Clock } from '../../../../shared/clock.ts';
 
 const MAX_BURST_LENGTH = 256;
 /** The bursts of all runs share this time in each turn, so that replays cannot block the worker. */

@@ -33,14 +33,14 @@
  * Rules: docs/guides/steps.md. Reasons: docs/decisions/tasks.md#one-history.
  */
 
-import type { HistoryEntry } from '../../../../model/steps/history.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import { toPrintedNumber } from '../../../../model/util/json-numbers.js';
-import { getOrCreate } from '../../../../model/util/multimap.js';
-import { decodeValue } from '../../../../shared/payload.js';
-import type { ParsedInput } from './parsed-input.js';
-import { toUndoName } from './requests.js';
-import type { StoredPart } from './restored-values.js';
+import type { HistoryEntry } from '../../../../model/steps/history.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import { toPrintedNumber } from '../../../../model/util/json-numbers.ts';
+import { getOrCreate } from '../../../../model/util/multimap.ts';
+import { decodeValue } from '../../../../shared/payload.ts';
+import type { ParsedInput } from './parsed-input.ts';
+import { toUndoName } from './requests.ts';
+import type { StoredPart } from './restored-values.ts';
 
 /** The payload of an entry of the kind `note`. */
 export type Note =

@@ -2,30 +2,30 @@
 
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
-import { checkName as checkKnownName } from '../../../../client/check-options.js';
-import { parseDurationOption } from '../../../../client/duration.js';
-import { isFields } from '../../../../client/short-forms.js';
-import { checkJsonInput, explainNonJson } from '../../../../client/tasks/check-input.js';
-import { REQUEST_ROWS } from '../../../../model/options/task.js';
-import { MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/steps/history.js';
+import { checkName as checkKnownName } from '../../../../client/check-options.ts';
+import { parseDurationOption } from '../../../../client/duration.ts';
+import { isFields } from '../../../../client/short-forms.ts';
+import { checkJsonInput, explainNonJson } from '../../../../client/tasks/check-input.ts';
+import { REQUEST_ROWS } from '../../../../model/options/task.ts';
+import { MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/steps/history.ts';
 import {
   isLongName,
   LONG_NAME_TOO_EARLY,
   MAX_NAME_CHARS,
   MAX_SHORT_NAME_CHARS,
-} from '../../../../model/steps/names.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import { stringifyJson } from '../../../../model/util/json-numbers.js';
-import type { ChildTask } from '../../../../protocol/handlers.js';
-import type { Assignment, ChildRequest } from '../../../../protocol/schemas/workers.js';
-import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
-import { isError } from '../../describe-thrown.js';
-import { codedError } from '../../errors.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { hasExactValues } from '../../value-rule.js';
-import { checkJsonLoss } from '../json-loss.js';
-import type { StoredPart } from './restored-values.js';
-import { splitValue } from './stored-values.js';
+} from '../../../../model/steps/names.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import { stringifyJson } from '../../../../model/util/json-numbers.ts';
+import type { ChildTask } from '../../../../protocol/handlers.ts';
+import type { Assignment, ChildRequest } from '../../../../protocol/schemas/workers.ts';
+import { encodeValue, limitedBytes } from '../../../../shared/payload.ts';
+import { isError } from '../../describe-thrown.ts';
+import { codedError } from '../../errors.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { hasExactValues } from '../../value-rule.ts';
+import { checkJsonLoss } from '../json-loss.ts';
+import type { StoredPart } from './restored-values.ts';
+import { splitValue } from './stored-values.ts';
 
 /** One value, or the children of one call, must fit into a report. */
 const MAX_ITEM_BYTES = 4 << 20;

@@ -7,14 +7,14 @@
  * class.
  */
 import { types } from 'node:util';
-import { defineHidden } from '../../../../model/util/class-members.js';
-import { getOrCreate } from '../../../../model/util/multimap.js';
-import { isError } from '../../describe-thrown.js';
-import { codedError } from '../../errors.js';
-import { watchCopy } from './error-classes.js';
-import { createScalarPrototype, restoreScalar, type Scalar, scalars } from './scalars.js';
-import type { StoredError } from './stored-errors.js';
-import { KINDS } from './value-kinds.js';
+import { defineHidden } from '../../../../model/util/class-members.ts';
+import { getOrCreate } from '../../../../model/util/multimap.ts';
+import { isError } from '../../describe-thrown.ts';
+import { codedError } from '../../errors.ts';
+import { watchCopy } from './error-classes.ts';
+import { createScalarPrototype, restoreScalar, type Scalar, scalars } from './scalars.ts';
+import type { StoredError } from './stored-errors.ts';
+import { KINDS } from './value-kinds.ts';
 
 export type Path = readonly (string | number)[];
 export type Fields = Record<PropertyKey, unknown>;

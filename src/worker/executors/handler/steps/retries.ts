@@ -1,17 +1,17 @@
 /** Decides whether a step that has thrown is tried again, and after which delay. */
 import { createHash } from 'node:crypto';
-import { checkOptions } from '../../../../client/check-options.js';
-import { parseDurationOption } from '../../../../client/duration.js';
-import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js';
-import { MAX_ENTRY_ERROR_CHARS, MAX_WAIT_MS } from '../../../../model/steps/history.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import type { StepOptions } from '../../../../protocol/handlers.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { encodeValue } from '../../../../shared/payload.js';
-import { errorToOutcome } from '../../errors.js';
-import type { SecretMask } from '../../secret-mask.js';
-import type { NewEntry } from './history.js';
-import { storeError } from './stored-errors.js';
+import { checkOptions } from '../../../../client/check-options.ts';
+import { parseDurationOption } from '../../../../client/duration.ts';
+import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.ts';
+import { MAX_ENTRY_ERROR_CHARS, MAX_WAIT_MS } from '../../../../model/steps/history.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import type { StepOptions } from '../../../../protocol/handlers.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { encodeValue } from '../../../../shared/payload.ts';
+import { errorToOutcome } from '../../errors.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import type { NewEntry } from './history.ts';
+import { storeError } from './stored-errors.ts';
 
 export interface RetryPolicy {
   readonly maxAttempts: number;

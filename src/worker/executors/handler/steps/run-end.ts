@@ -1,6 +1,6 @@
-import { describeWaits } from '../../../../model/steps/history.js';
-import type { Call, RunEnd } from './calls.js';
-import type { Phase } from './phase.js';
+import { describeWaits } from '../../../../model/steps/history.ts';
+import type { Call, RunEnd } from './calls.ts';
+import type { Phase } from './phase.ts';
 
 /**
  * Decides how a run of a handler ends (steps.ts), once no step's body is running and no write is

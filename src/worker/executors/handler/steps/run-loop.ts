@@ -10,9 +10,9 @@
  *
  * A run that has ended in a suspension can be reopened by the task's next attempt (kept-runs.ts).
  */
-import type { HistoryEntry } from '../../../../model/steps/history.js';
-import { codedError } from '../../errors.js';
-import { type StopReason, safeString } from '../../executor.js';
+import type { HistoryEntry } from '../../../../model/steps/history.ts';
+import { codedError } from '../../errors.ts';
+import { type StopReason, safeString } from '../../executor.ts';
 import {
   createMoveError,
   describeEnd,
@@ -20,18 +20,18 @@ import {
   type RunEnd,
   type StepsHost,
   scopes,
-} from './calls.js';
-import type { Checkpoints } from './checkpoints.js';
-import type { HistorySync } from './history.js';
-import type { Linger } from './outside-awaits.js';
-import type { SharedRun } from './phase.js';
-import type { Replay } from './replay.js';
-import type { Pacer } from './replay-pace.js';
-import { findRunEnd } from './run-end.js';
-import type { Answers } from './settle-calls.js';
-import type { Bodies } from './step-bodies.js';
-import type { Undos } from './undos.js';
-import type { UnansweredSteps } from './unsettled-calls.js';
+} from './calls.ts';
+import type { Checkpoints } from './checkpoints.ts';
+import type { HistorySync } from './history.ts';
+import type { Linger } from './outside-awaits.ts';
+import type { SharedRun } from './phase.ts';
+import type { Replay } from './replay.ts';
+import type { Pacer } from './replay-pace.ts';
+import { findRunEnd } from './run-end.ts';
+import type { Answers } from './settle-calls.ts';
+import type { Bodies } from './step-bodies.ts';
+import type { Undos } from './undos.ts';
+import type { UnansweredSteps } from './unsettled-calls.ts';
 
 const NOT_LOGGED = -1;
 

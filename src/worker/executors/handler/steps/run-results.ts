@@ -1,11 +1,11 @@
 /** Reads the results of children and dependencies for one run of a handler. */
-import type { DependencyResult, StartedChild } from '../../../../protocol/handlers.js';
-import { decodeToValues } from '../../../../shared/payload.js';
-import { NonRetryableError } from '../../errors.js';
-import type { ResultReader } from '../../executor.js';
-import { ResultBudget } from '../../result-budget.js';
-import { collectResults, readPages, streamResults } from '../../results.js';
-import type { Call, StepsHost } from './calls.js';
+import type { DependencyResult, StartedChild } from '../../../../protocol/handlers.ts';
+import { decodeToValues } from '../../../../shared/payload.ts';
+import { NonRetryableError } from '../../errors.ts';
+import type { ResultReader } from '../../executor.ts';
+import { ResultBudget } from '../../result-budget.ts';
+import { collectResults, readPages, streamResults } from '../../results.ts';
+import type { Call, StepsHost } from './calls.ts';
 
 export class RunResults {
   readonly #host: StepsHost;

@@ -6,7 +6,7 @@
  * Programs turn such a copy into an instance again, as in `new Decimal(price)`, `new ObjectId(id)`
  * and `moment(at)`. So a copy also has what those constructors read.
  */
-import { defineHidden } from '../../../../model/util/class-members.js';
+import { defineHidden } from '../../../../model/util/class-members.ts';
 
 /**
  * `text` is the instance in a template, and `value` is the instance in a comparison. Each is missing

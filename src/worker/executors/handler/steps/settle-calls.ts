@@ -7,20 +7,20 @@
  * calls `deliverNext` whenever the handler has reacted, so the handler gets B and then A, in
  * every run. A cancel is an entry too, and is delivered when its index comes up.
  */
-import type { HistoryEntry } from '../../../../model/steps/history.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
-import { codedError, StoppedError } from '../../errors.js';
-import { hasExactValues } from '../../value-rule.js';
-import { type Call, type StepsHost, toWaitError } from './calls.js';
-import { AddedSteps } from './cancel-after-deploy.js';
-import type { SharedRun } from './phase.js';
-import type { Replay } from './replay.js';
-import { Turns } from './replay-order.js';
-import { restoreParts } from './restored-values.js';
-import type { RunResults } from './run-results.js';
-import type { Bodies } from './step-bodies.js';
-import { restoreError, restoreExactError, type StoredError } from './stored-errors.js';
-import type { UnansweredSteps } from './unsettled-calls.js';
+import type { HistoryEntry } from '../../../../model/steps/history.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import { codedError, StoppedError } from '../../errors.ts';
+import { hasExactValues } from '../../value-rule.ts';
+import { type Call, type StepsHost, toWaitError } from './calls.ts';
+import { AddedSteps } from './cancel-after-deploy.ts';
+import type { SharedRun } from './phase.ts';
+import type { Replay } from './replay.ts';
+import { Turns } from './replay-order.ts';
+import { restoreParts } from './restored-values.ts';
+import type { RunResults } from './run-results.ts';
+import type { Bodies } from './step-bodies.ts';
+import { restoreError, restoreExactError, type StoredError } from './stored-errors.ts';
+import type { UnansweredSteps } from './unsettled-calls.ts';
 
 /** What the answers need of their run. */
 interface Run extends SharedRun {

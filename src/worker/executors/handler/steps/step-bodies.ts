@@ -16,11 +16,11 @@
  * the history that a `begin` entry must name to cover the step. Consecutive steps share it.
  */
 
-import { MAX_STEP_TRIES_ON_PROBATION } from '../../../../model/services/probation.js';
-import { isPostponement } from '../../errors.js';
-import { formatStopReason } from '../../executor.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { Backoffs } from './backoffs.js';
+import { MAX_STEP_TRIES_ON_PROBATION } from '../../../../model/services/probation.ts';
+import { isPostponement } from '../../errors.ts';
+import { formatStopReason } from '../../executor.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { Backoffs } from './backoffs.ts';
 import {
   type Call,
   type Scope,
@@ -30,15 +30,15 @@ import {
   toEntry,
   toInterruption,
   toStepKey,
-} from './calls.js';
-import { CancelWatch } from './cancel-watch.js';
-import type { NewEntry } from './history.js';
-import type { SharedRun } from './phase.js';
-import { HAS_PARTS, type Replay } from './replay.js';
-import { checkStored, encodeStepValue } from './requests.js';
-import { describeFailedTry } from './retries.js';
-import type { StreamWriter } from './stream-writer.js';
-import type { TryStream } from './try-stream.js';
+} from './calls.ts';
+import { CancelWatch } from './cancel-watch.ts';
+import type { NewEntry } from './history.ts';
+import type { SharedRun } from './phase.ts';
+import { HAS_PARTS, type Replay } from './replay.ts';
+import { checkStored, encodeStepValue } from './requests.ts';
+import { describeFailedTry } from './retries.ts';
+import type { StreamWriter } from './stream-writer.ts';
+import type { TryStream } from './try-stream.ts';
 
 /** What the bodies need of their run. */
 interface Run extends SharedRun {

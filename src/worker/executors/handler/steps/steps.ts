@@ -43,13 +43,13 @@
  */
 
 import { AsyncResource } from 'node:async_hooks';
-import { checkOptions } from '../../../../client/check-options.js';
+import { checkOptions } from '../../../../client/check-options.ts';
 import {
   type CheckpointValue,
   type HistoryEntry,
   MAX_STEPS,
-} from '../../../../model/steps/history.js';
-import type { SerializedValue } from '../../../../model/tasks/payload.js';
+} from '../../../../model/steps/history.ts';
+import type { SerializedValue } from '../../../../model/tasks/payload.ts';
 import type {
   CheckpointOptions,
   ChildrenOptions,
@@ -58,11 +58,11 @@ import type {
   HandlerContext,
   StepContext,
   StepOptions,
-} from '../../../../protocol/handlers.js';
-import { codedError, StoppedError } from '../../errors.js';
-import type { ResultReader, StopReason } from '../../executor.js';
-import { isResultsTooLarge } from '../../result-budget.js';
-import type { SecretMask } from '../../secret-mask.js';
+} from '../../../../protocol/handlers.ts';
+import { codedError, StoppedError } from '../../errors.ts';
+import type { ResultReader, StopReason } from '../../executor.ts';
+import { isResultsTooLarge } from '../../result-budget.ts';
+import type { SecretMask } from '../../secret-mask.ts';
 import {
   type Call,
   createAnswer,
@@ -73,17 +73,17 @@ import {
   scopes,
   toEngineError,
   toEntry,
-} from './calls.js';
-import { Checkpoints } from './checkpoints.js';
-import { EntryWriter } from './entry-writer.js';
-import { readFailedChildren, toFailuresStep } from './failed-children.js';
-import { createMixedEmitError, HandlerStream } from './handler-stream.js';
-import { HistorySync, type KeptChunks, type StoredHistory } from './history.js';
-import { Linger } from './outside-awaits.js';
-import type { ParsedInput } from './parsed-input.js';
-import { Phase, type SharedRun } from './phase.js';
-import { type CallKind, Replay, toKey } from './replay.js';
-import type { Pacer } from './replay-pace.js';
+} from './calls.ts';
+import { Checkpoints } from './checkpoints.ts';
+import { EntryWriter } from './entry-writer.ts';
+import { readFailedChildren, toFailuresStep } from './failed-children.ts';
+import { createMixedEmitError, HandlerStream } from './handler-stream.ts';
+import { HistorySync, type KeptChunks, type StoredHistory } from './history.ts';
+import { Linger } from './outside-awaits.ts';
+import type { ParsedInput } from './parsed-input.ts';
+import { Phase, type SharedRun } from './phase.ts';
+import { type CallKind, Replay, toKey } from './replay.ts';
+import type { Pacer } from './replay-pace.ts';
 import {
   checkBoolean,
   checkName,
@@ -93,17 +93,17 @@ import {
   fingerprintChildren,
   toDelay,
   toUndoName,
-} from './requests.js';
-import { describeFailure, toRetryPolicy } from './retries.js';
-import { RunLoop } from './run-loop.js';
-import { RunResults } from './run-results.js';
-import { Answers } from './settle-calls.js';
-import { Bodies } from './step-bodies.js';
-import { beginStop } from './stops.js';
-import { listWrappedErrors } from './stored-errors.js';
-import { StreamWriter } from './stream-writer.js';
-import { Undos } from './undos.js';
-import { UnansweredSteps } from './unsettled-calls.js';
+} from './requests.ts';
+import { describeFailure, toRetryPolicy } from './retries.ts';
+import { RunLoop } from './run-loop.ts';
+import { RunResults } from './run-results.ts';
+import { Answers } from './settle-calls.ts';
+import { Bodies } from './step-bodies.ts';
+import { beginStop } from './stops.ts';
+import { listWrappedErrors } from './stored-errors.ts';
+import { StreamWriter } from './stream-writer.ts';
+import { Undos } from './undos.ts';
+import { UnansweredSteps } from './unsettled-calls.ts';
 
 type RunChildrenOptions = ChildrenOptions & { readonly results?: boolean };
 

@@ -3,11 +3,11 @@
  * step loses a try, but the task must not use up an attempt, so the stop becomes a suspension. The
  * same is true if a worker shuts down while the run only waits for the retry of a step.
  */
-import { type HistoryPort, type StopReason, stoppedState } from '../../executor.js';
-import { toEntry } from './calls.js';
-import type { HistorySync } from './history.js';
-import type { Phase, Stop } from './phase.js';
-import type { Bodies } from './step-bodies.js';
+import { type HistoryPort, type StopReason, stoppedState } from '../../executor.ts';
+import { toEntry } from './calls.ts';
+import type { HistorySync } from './history.ts';
+import type { Phase, Stop } from './phase.ts';
+import type { Bodies } from './step-bodies.ts';
 
 /** Call this for the first stop of a run. Returns what the run must remember of the stop. */
 export function beginStop(

@@ -10,15 +10,15 @@ import {
   isInstance,
   listClassMembers,
   listPrototypes,
-} from '../../../../model/util/class-members.js';
-import { QuorateError } from '../../../../protocol/errors.js';
-import type { ErrorClass } from '../../../../protocol/handlers.js';
-import { isError, MAX_MESSAGE_CHARS, readMembers, readProperty } from '../../describe-thrown.js';
-import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../../errors.js';
-import { safeString } from '../../executor.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { hookClasses, listLostClasses, watchCopy } from './error-classes.js';
-import { getLostClass, listMarkedFields, markLostField } from './lost-error-fields.js';
+} from '../../../../model/util/class-members.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
+import type { ErrorClass } from '../../../../protocol/handlers.ts';
+import { isError, MAX_MESSAGE_CHARS, readMembers, readProperty } from '../../describe-thrown.ts';
+import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../../errors.ts';
+import { safeString } from '../../executor.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { hookClasses, listLostClasses, watchCopy } from './error-classes.ts';
+import { getLostClass, listMarkedFields, markLostField } from './lost-error-fields.ts';
 
 /** What a step has thrown, as JSON. */
 export type StoredError =

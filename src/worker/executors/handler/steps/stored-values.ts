@@ -11,20 +11,20 @@
  * A task without exact values (../../value-rule.ts) gets only the parts that 0.13.0 can read.
  */
 import { types } from 'node:util';
-import { MAX_JSON_DEPTH } from '../../../../model/task.js';
+import { MAX_JSON_DEPTH } from '../../../../model/task.ts';
 import {
   getClassName,
   hasToJson,
   isInstance,
   listClassMembers,
   listPrototypes,
-} from '../../../../model/util/class-members.js';
-import { getOrCreate } from '../../../../model/util/multimap.js';
-import { isError } from '../../describe-thrown.js';
-import { codedError } from '../../errors.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { describeLostPart, isCollection, isThenable, toLossError } from '../json-loss.js';
-import { hookClasses, listLostClasses } from './error-classes.js';
+} from '../../../../model/util/class-members.ts';
+import { getOrCreate } from '../../../../model/util/multimap.ts';
+import { isError } from '../../describe-thrown.ts';
+import { codedError } from '../../errors.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { describeLostPart, isCollection, isThenable, toLossError } from '../json-loss.ts';
+import { hookClasses, listLostClasses } from './error-classes.ts';
 import {
   describeScalarShape,
   describeShape,
@@ -34,7 +34,7 @@ import {
   listSubclassMembers,
   withId,
   withOriginals,
-} from './lost-members.js';
+} from './lost-members.ts';
 import {
   type Fields,
   formatPath,
@@ -44,10 +44,10 @@ import {
   type Shape,
   type StoredPart,
   SYMBOLS,
-} from './restored-values.js';
-import { describeScalar } from './scalars.js';
-import { storeError, toErrorJson } from './stored-errors.js';
-import { findKind, KINDS, toBuffer } from './value-kinds.js';
+} from './restored-values.ts';
+import { describeScalar } from './scalars.ts';
+import { storeError, toErrorJson } from './stored-errors.ts';
+import { findKind, KINDS, toBuffer } from './value-kinds.ts';
 
 /**
  * No value that can be stored has more parts than this. The limit ends the walk through a graph of

@@ -9,21 +9,21 @@
  * outcome is appended, so a step whose value is stored has all of its chunks stored too.
  */
 
-import { explainNonJson } from '../../../../client/tasks/check-input.js';
-import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/steps/history.js';
-import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/steps/stream.js';
-import { measureChunk } from '../../../../model/steps/stream-size.js';
-import { hasTaskRule } from '../../../../model/steps/task-rules.js';
-import { stringifyPayload } from '../../../../model/util/json-numbers.js';
-import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { atNextPeriod } from '../../../../shared/clock.js';
-import { codedError } from '../../errors.js';
-import type { SecretMask } from '../../secret-mask.js';
-import { hasExactValues } from '../../value-rule.js';
-import type { StepsHost } from './calls.js';
-import type { Checkpoints } from './checkpoints.js';
-import type { HistorySync } from './history.js';
-import { type TryHooks, TryStream } from './try-stream.js';
+import { explainNonJson } from '../../../../client/tasks/check-input.ts';
+import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/steps/history.ts';
+import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/steps/stream.ts';
+import { measureChunk } from '../../../../model/steps/stream-size.ts';
+import { hasTaskRule } from '../../../../model/steps/task-rules.ts';
+import { stringifyPayload } from '../../../../model/util/json-numbers.ts';
+import type { Assignment } from '../../../../protocol/schemas/workers.ts';
+import { atNextPeriod } from '../../../../shared/clock.ts';
+import { codedError } from '../../errors.ts';
+import type { SecretMask } from '../../secret-mask.ts';
+import { hasExactValues } from '../../value-rule.ts';
+import type { StepsHost } from './calls.ts';
+import type { Checkpoints } from './checkpoints.ts';
+import type { HistorySync } from './history.ts';
+import { type TryHooks, TryStream } from './try-stream.ts';
 
 const MIN_PERIOD_MS = 50;
 const MAX_PERIOD_MS = 200;

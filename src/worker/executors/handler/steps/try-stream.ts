@@ -12,11 +12,11 @@
  * unless it has emitted the marked chunks again. If that retry throws too, the mark records that its
  * chunks are gone, so that the next try cannot rely on them.
  */
-import type { ChunkMark } from '../../../../model/steps/history.js';
-import { describeEmitter } from '../../../../model/steps/stream.js';
-import { codedError } from '../../errors.js';
-import { ChunkDigest, hashEmitter } from './chunk-marks.js';
-import type { KeptChunks } from './history.js';
+import type { ChunkMark } from '../../../../model/steps/history.ts';
+import { describeEmitter } from '../../../../model/steps/stream.ts';
+import { codedError } from '../../errors.ts';
+import { ChunkDigest, hashEmitter } from './chunk-marks.ts';
+import type { KeptChunks } from './history.ts';
 
 export interface TryHooks {
   /** Can reset other steps, whose text stays until this try has something to show instead. */

@@ -17,13 +17,13 @@
  * Like any other run, this run can be suspended or lost. The next run skips the finished undos.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/steps/history.js';
-import { hasTaskRule } from '../../../../model/steps/task-rules.js';
-import { isRepairable } from '../../../../model/steps/undo.js';
-import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.js';
-import type { Timer } from '../../../../shared/clock.js';
-import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.js';
-import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/steps/history.ts';
+import { hasTaskRule } from '../../../../model/steps/task-rules.ts';
+import { isRepairable } from '../../../../model/steps/undo.ts';
+import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.ts';
+import type { Timer } from '../../../../shared/clock.ts';
+import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.ts';
+import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.ts';
 import {
   findOpenUndo,
   getUndoPlace,
@@ -32,16 +32,16 @@ import {
   mayRunWithoutUndo,
   stopUndoing,
   toMissingUndoError,
-} from './irreversible.js';
-import type { SharedRun } from './phase.js';
-import { IS_IRREVERSIBLE, IS_PARALLEL, type Replay, toKey } from './replay.js';
-import { toUndoName } from './requests.js';
-import { UNDO_POLICY } from './retries.js';
-import type { RunResults } from './run-results.js';
-import type { Answers } from './settle-calls.js';
-import type { Bodies } from './step-bodies.js';
-import { listWrappedErrors } from './stored-errors.js';
-import { isSuspension, UnansweredSteps } from './unsettled-calls.js';
+} from './irreversible.ts';
+import type { SharedRun } from './phase.ts';
+import { IS_IRREVERSIBLE, IS_PARALLEL, type Replay, toKey } from './replay.ts';
+import { toUndoName } from './requests.ts';
+import { UNDO_POLICY } from './retries.ts';
+import type { RunResults } from './run-results.ts';
+import type { Answers } from './settle-calls.ts';
+import type { Bodies } from './step-bodies.ts';
+import { listWrappedErrors } from './stored-errors.ts';
+import { isSuspension, UnansweredSteps } from './unsettled-calls.ts';
 
 /**
  * How long a replay may take to reach a step, once the handler seems to have gone as far as it can.

@@ -4,13 +4,13 @@
  * lost lease are not, because their process runs other tasks afterwards.
  */
 
-import { MAX_STEPS } from '../../../../model/steps/history.js';
-import type { Clock } from '../../../../shared/clock.js';
-import { getProcessWide } from '../../../../shared/process-wide.js';
-import { SuspendedError } from '../../errors.js';
-import { getCurrentOwner } from '../current-attempt.js';
-import { type Call, createAnswer } from './calls.js';
-import { listWrappedErrors } from './stored-errors.js';
+import { MAX_STEPS } from '../../../../model/steps/history.ts';
+import type { Clock } from '../../../../shared/clock.ts';
+import { getProcessWide } from '../../../../shared/process-wide.ts';
+import { SuspendedError } from '../../errors.ts';
+import { getCurrentOwner } from '../current-attempt.ts';
+import { type Call, createAnswer } from './calls.ts';
+import { listWrappedErrors } from './stored-errors.ts';
 
 type Answer = Pick<Call, 'answer' | 'reject'>;
 

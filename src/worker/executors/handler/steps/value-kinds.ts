@@ -5,7 +5,7 @@
  * The names and the JSON forms are stored in histories, so they must never change.
  */
 import { types } from 'node:util';
-import { getTag } from '../../../../model/util/class-members.js';
+import { getTag } from '../../../../model/util/class-members.ts';
 
 interface Kind {
   /** The result may contain further values that are not JSON, such as the dates in a Map. */

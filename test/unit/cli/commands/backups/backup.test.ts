@@ -1,6 +1,6 @@
 /** `quorate backup WORD` writes a file, unless the word is a command or looks like a command. */
-import { program } from '../../../../../src/cli/program.js';
-import t from '../../../../support/exact-tap.js';
+import { program } from '../../../../../src/cli/program.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /**
  * Runs `quorate backup` with an invalid timeout, and returns the error. An error about that timeout

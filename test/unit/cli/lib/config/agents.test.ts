@@ -16,8 +16,8 @@ import {
   markServing,
   unmarkServing,
   writeAccess,
-} from '../../../../../src/agent/files.js';
-import { resolveTarget } from '../../../../../src/cli/lib/command.js';
+} from '../../../../../src/agent/files.ts';
+import { resolveTarget } from '../../../../../src/cli/lib/command.ts';
 import {
   chooseLocalAgent,
   findAgents,
@@ -25,13 +25,13 @@ import {
   requireAccess,
   throwIfAgentStopped,
   waitForAgent,
-} from '../../../../../src/cli/lib/config/agents.js';
-import { findPeers } from '../../../../../src/cli/lib/config/local-peers.js';
-import { DashboardProxy } from '../../../../../src/cli/lib/dashboard-proxy.js';
-import { freePort } from '../../../../../src/cli/lib/processes/children.js';
-import { createHttpTransport } from '../../../../../src/client/transport/http-call.js';
-import { formatToken, SECRET_LENGTH } from '../../../../../src/protocol/token.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/cli/lib/config/agents.ts';
+import { findPeers } from '../../../../../src/cli/lib/config/local-peers.ts';
+import { DashboardProxy } from '../../../../../src/cli/lib/dashboard-proxy.ts';
+import { freePort } from '../../../../../src/cli/lib/processes/children.ts';
+import { createHttpTransport } from '../../../../../src/client/transport/http-call.ts';
+import { formatToken, SECRET_LENGTH } from '../../../../../src/protocol/token.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /** What an agent leaves behind if it was killed, and this process has since got its pid. */
 const STALE_PROCESS = `${process.pid}-1-00000000`;

@@ -7,20 +7,20 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { command as manager } from '../../../../../src/cli/commands/manager.js';
-import { command as worker } from '../../../../../src/cli/commands/worker.js';
+import { command as manager } from '../../../../../src/cli/commands/manager.ts';
+import { command as worker } from '../../../../../src/cli/commands/worker.ts';
 import {
   listSettings,
   loadConfiguration,
   type Setting,
   type SettingOrigin,
-} from '../../../../../src/cli/lib/config/configuration.js';
-import { readSettings } from '../../../../../src/cli/lib/config/file.js';
-import { prepareDirectory } from '../../../../../src/manager/bootstrap/prepare.js';
-import { nearest } from '../../../../../src/protocol/did-you-mean.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { packageRoot } from '../../../../support/package-root.js';
-import { containing } from '../../../../support/pattern.js';
+} from '../../../../../src/cli/lib/config/configuration.ts';
+import { readSettings } from '../../../../../src/cli/lib/config/file.ts';
+import { prepareDirectory } from '../../../../../src/manager/bootstrap/prepare.ts';
+import { nearest } from '../../../../../src/protocol/did-you-mean.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { packageRoot } from '../../../../support/package-root.ts';
+import { containing } from '../../../../support/pattern.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'quorate-config-'));
 t.teardown(() => rmSync(folder, { recursive: true, force: true }));

@@ -2,13 +2,13 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Compile } from 'typebox/compile';
-import { DefinitionFile } from '../../../../../src/cli/lib/config/definition-file.js';
-import { formatFileSchema } from '../../../../../src/cli/lib/config/file-schema.js';
-import type { TaskFlags } from '../../../../../src/cli/lib/tasks/flags.js';
-import { readWorkflowFile } from '../../../../../src/cli/lib/workflows/file.js';
-import { ManifestSchema } from '../../../../../src/protocol/schemas/services.js';
-import { createTestCluster } from '../../../../../src/testing/index.js';
-import t from '../../../../support/exact-tap.js';
+import { DefinitionFile } from '../../../../../src/cli/lib/config/definition-file.ts';
+import { formatFileSchema } from '../../../../../src/cli/lib/config/file-schema.ts';
+import type { TaskFlags } from '../../../../../src/cli/lib/tasks/flags.ts';
+import { readWorkflowFile } from '../../../../../src/cli/lib/workflows/file.ts';
+import { ManifestSchema } from '../../../../../src/protocol/schemas/services.ts';
+import { createTestCluster } from '../../../../../src/testing/index.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const path = join(t.testdir(), 'f.yaml');
 

@@ -1,5 +1,5 @@
-import { parseDotEnv, parseEnvFile } from '../../../../../src/cli/lib/config/env-file.js';
-import t from '../../../../support/exact-tap.js';
+import { parseDotEnv, parseEnvFile } from '../../../../../src/cli/lib/config/env-file.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const LAPTOP = { DB_HOST: 'localhost', USER: 'ann', PORT: '3000' };
 

@@ -1,9 +1,9 @@
 /** Variables and `source` in the file of `apply`. "Compose" means Docker Compose 5.5.1. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { DefinitionFile } from '../../../../../src/cli/lib/config/definition-file.js';
-import { ManifestSchema } from '../../../../../src/protocol/schemas/services.js';
-import t from '../../../../support/exact-tap.js';
+import { DefinitionFile } from '../../../../../src/cli/lib/config/definition-file.ts';
+import { ManifestSchema } from '../../../../../src/protocol/schemas/services.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const folder = t.testdir();
 

@@ -6,17 +6,17 @@ import {
   parseManagerAddresses,
   parseMemoryMiB,
   parsePair,
-} from '../../../../../src/cli/lib/flags/parse.js';
-import { buildTaskRequest } from '../../../../../src/cli/lib/tasks/flags.js';
-import { QuorateError } from '../../../../../src/protocol/errors.js';
+} from '../../../../../src/cli/lib/flags/parse.ts';
+import { buildTaskRequest } from '../../../../../src/cli/lib/tasks/flags.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
 import {
   EXIT,
   ExitError,
   formatError,
   toExitCode,
   UsageError,
-} from '../../../../../src/terminal/exit.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/terminal/exit.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const usageError = (words: RegExp) => ({ name: 'UsageError', message: words });
 const fixedId = () => 'fixed';

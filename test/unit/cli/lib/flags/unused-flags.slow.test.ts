@@ -1,11 +1,11 @@
 /** Every flag is obeyed or refused, in the whole tree of commands. */
 import type { Command, Option } from 'commander';
-import { COMMANDS } from '../../../../../src/cli/commands.js';
-import { CONNECTION_FLAGS, listOwnFlags } from '../../../../../src/cli/lib/flags/unused-flags.js';
-import { ListCommand } from '../../../../../src/cli/lib/list-command.js';
-import { program } from '../../../../../src/cli/program.js';
-import t from '../../../../support/exact-tap.js';
-import { slow } from '../../../../support/slow.js';
+import { COMMANDS } from '../../../../../src/cli/commands.ts';
+import { CONNECTION_FLAGS, listOwnFlags } from '../../../../../src/cli/lib/flags/unused-flags.ts';
+import { ListCommand } from '../../../../../src/cli/lib/list-command.ts';
+import { program } from '../../../../../src/cli/program.ts';
+import t from '../../../../support/exact-tap.ts';
+import { slow } from '../../../../support/slow.ts';
 
 /** Nothing listens on the discard port, so a command that has accepted its flags finds no leader. */
 const NO_CLUSTER = ['--managers', 'http://127.0.0.1:9', '--request-timeout', '1ms'];

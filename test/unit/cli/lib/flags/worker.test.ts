@@ -1,7 +1,7 @@
 /** Invalid flags are refused before the worker starts. */
 
-import { check, command as worker } from '../../../../../src/cli/commands/worker.js';
-import t from '../../../../support/exact-tap.js';
+import { check, command as worker } from '../../../../../src/cli/commands/worker.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /** The result of `quorate config check` for a worker with these flags. */
 async function checkFlags(...flags: string[]): Promise<string> {

@@ -1,8 +1,8 @@
 /** Which signals stop a server process. */
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { waitUntil } from '../../../../support/wait.js';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(200_000);
 

@@ -1,6 +1,6 @@
-import { clusterNowMs, parseSince } from '../../../../../src/cli/lib/cluster-clock.js';
-import { resolveFilter } from '../../../../../src/cli/lib/tasks/filter.js';
-import t from '../../../../support/exact-tap.js';
+import { clusterNowMs, parseSince } from '../../../../../src/cli/lib/cluster-clock.ts';
+import { resolveFilter } from '../../../../../src/cli/lib/tasks/filter.ts';
+import t from '../../../../support/exact-tap.ts';
 
 t.test('--since takes a duration', async (t) => {
   const before = clusterNowMs();

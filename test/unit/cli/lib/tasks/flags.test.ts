@@ -1,8 +1,8 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
 
-import { buildTaskRequest } from '../../../../../src/cli/lib/tasks/flags.js';
-import { ANONYMOUS, permissionDenied } from '../../../../../src/manager/shared/roles.js';
-import t from '../../../../support/exact-tap.js';
+import { buildTaskRequest } from '../../../../../src/cli/lib/tasks/flags.ts';
+import { ANONYMOUS, permissionDenied } from '../../../../../src/manager/shared/roles.ts';
+import t from '../../../../support/exact-tap.ts';
 
 t.test('--mount takes two absolute paths', async (t) => {
   const mounts = (text: string): unknown =>

@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { parseTaskLine, readLines } from '../../../../../src/cli/lib/tasks/submit-file.js';
-import t from '../../../../support/exact-tap.js';
+import { parseTaskLine, readLines } from '../../../../../src/cli/lib/tasks/submit-file.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const path = join(t.testdir(), 'tasks.json');
 const TASK = '{"name":"mail"}';

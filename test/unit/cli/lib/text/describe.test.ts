@@ -1,15 +1,15 @@
 /** How tasks are presented: the names of pending states, attempts, and the axis of a timeline. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { formatConditionNote, formatTaskDetail } from '../../../../../src/cli/lib/text/describe.js';
-import type { AttemptOutcome } from '../../../../../src/model/task.js';
-import { getShownAttempt, groupRuns } from '../../../../../src/model/tasks/attempts.js';
-import { listReasons, PENDING_CONDITIONS } from '../../../../../src/model/tasks/condition.js';
-import { getPosition, layOutAxis, type Period } from '../../../../../src/model/text/time-axis.js';
-import type { WallTime } from '../../../../../src/model/time.js';
-import t from '../../../../support/exact-tap.js';
-import { packageRoot } from '../../../../support/package-root.js';
-import { ONCE, raise, START, start } from '../../../../support/sdk/step-cluster.js';
+import { formatConditionNote, formatTaskDetail } from '../../../../../src/cli/lib/text/describe.ts';
+import type { AttemptOutcome } from '../../../../../src/model/task.ts';
+import { getShownAttempt, groupRuns } from '../../../../../src/model/tasks/attempts.ts';
+import { listReasons, PENDING_CONDITIONS } from '../../../../../src/model/tasks/condition.ts';
+import { getPosition, layOutAxis, type Period } from '../../../../../src/model/text/time-axis.ts';
+import type { WallTime } from '../../../../../src/model/time.ts';
+import t from '../../../../support/exact-tap.ts';
+import { packageRoot } from '../../../../support/package-root.ts';
+import { ONCE, raise, START, start } from '../../../../support/sdk/step-cluster.ts';
 
 t.test('pending tasks have the names of concepts.md', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/concepts.md'), 'utf8');

@@ -1,10 +1,10 @@
 /** The output of a workflow's tasks, from a scripted cluster. */
 import { setImmediate } from 'node:timers/promises';
-import { createLinePrinter, WorkflowLogs } from '../../../../../src/cli/lib/workflows/logs.js';
-import type { LogOptions } from '../../../../../src/client/tasks/logs.js';
-import { QuorateError } from '../../../../../src/protocol/errors.js';
-import type { WorkflowTask } from '../../../../../src/protocol/schemas/workflows.js';
-import t from '../../../../support/exact-tap.js';
+import { createLinePrinter, WorkflowLogs } from '../../../../../src/cli/lib/workflows/logs.ts';
+import type { LogOptions } from '../../../../../src/client/tasks/logs.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
+import type { WorkflowTask } from '../../../../../src/protocol/schemas/workflows.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const CHUNK_BYTES = 65_536;
 const RUNNING = { state: 'running', startedAt: 1, finishedAt: null } as const;

@@ -1,8 +1,8 @@
 /** A file, a prune and a rollback touch only what belongs to their own application. */
 
-import { pickSettings } from '../../../../../src/cluster/commands/services/services.js';
-import { scheduleId } from '../../../../../src/model/ids.js';
-import { getVersion } from '../../../../../src/model/service.js';
+import { pickSettings } from '../../../../../src/cluster/commands/services/services.ts';
+import { scheduleId } from '../../../../../src/model/ids.ts';
+import { getVersion } from '../../../../../src/model/service.ts';
 import {
   allAt,
   DATA,
@@ -11,10 +11,10 @@ import {
   release,
   runs,
   scheduled,
-} from '../../../../support/deployments/shop.js';
-import { file, StateShop } from '../../../../support/deployments/state-shop.js';
-import t from '../../../../support/exact-tap.js';
-import { callerOf } from '../../../../support/services/service-cluster.js';
+} from '../../../../support/deployments/shop.ts';
+import { file, StateShop } from '../../../../support/deployments/state-shop.ts';
+import t from '../../../../support/exact-tap.ts';
+import { callerOf } from '../../../../support/services/service-cluster.ts';
 
 const ADOPT = { adopt: 'true' };
 const CONFLICT = { code: 'ownerConflict' };

@@ -5,8 +5,8 @@
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { getQueueSettings } from '../../../../../src/cluster/state/queues/table.js';
-import { scheduleId } from '../../../../../src/model/ids.js';
+import { getQueueSettings } from '../../../../../src/cluster/state/queues/table.ts';
+import { scheduleId } from '../../../../../src/model/ids.ts';
 import {
   allAt,
   DATA,
@@ -15,7 +15,7 @@ import {
   release,
   runs,
   scheduled,
-} from '../../../../support/deployments/shop.js';
+} from '../../../../support/deployments/shop.ts';
 import {
   countsCrash,
   EXCLUSIVE,
@@ -26,10 +26,10 @@ import {
   PORT,
   STUCK,
   WITH_KEY,
-} from '../../../../support/deployments/situations.js';
-import { database, file, StateShop } from '../../../../support/deployments/state-shop.js';
-import t from '../../../../support/exact-tap.js';
-import { packageRoot } from '../../../../support/package-root.js';
+} from '../../../../support/deployments/situations.ts';
+import { database, file, StateShop } from '../../../../support/deployments/state-shop.ts';
+import t from '../../../../support/exact-tap.ts';
+import { packageRoot } from '../../../../support/package-root.ts';
 
 const secrets = ['KEY'];
 

@@ -16,20 +16,20 @@
  * bounds for a heuristic, not exact results.
  */
 
-import { formatExplanation } from '../../../../../src/cli/commands/explain.js';
-import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import { findDegradedNodes } from '../../../../../src/cluster/queries/nodes/failing-nodes.js';
-import { queueView } from '../../../../../src/cluster/queries/queues/queues.js';
-import { nodeView } from '../../../../../src/cluster/queries/views.js';
-import { FAILURE_RATE_BYTES } from '../../../../../src/cluster/state/sizes.js';
-import { checkNodeSpace, getNodeLimit } from '../../../../../src/cluster/state/usage.js';
-import { listTrouble } from '../../../../../src/manager/alerts/nodes.js';
-import { findBottleneck } from '../../../../../src/manager/leadership/queues/bottleneck.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { handlerOf, type Task } from '../../../../../src/model/task.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
-import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.js';
+import { formatExplanation } from '../../../../../src/cli/commands/explain.ts';
+import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import { findDegradedNodes } from '../../../../../src/cluster/queries/nodes/failing-nodes.ts';
+import { queueView } from '../../../../../src/cluster/queries/queues/queues.ts';
+import { nodeView } from '../../../../../src/cluster/queries/views.ts';
+import { FAILURE_RATE_BYTES } from '../../../../../src/cluster/state/sizes.ts';
+import { checkNodeSpace, getNodeLimit } from '../../../../../src/cluster/state/usage.ts';
+import { listTrouble } from '../../../../../src/manager/alerts/nodes.ts';
+import { findBottleneck } from '../../../../../src/manager/leadership/queues/bottleneck.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { handlerOf, type Task } from '../../../../../src/model/task.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
+import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.ts';
 import {
   createHalfFull,
   draw,
@@ -40,13 +40,13 @@ import {
   type Options,
   on,
   START,
-} from '../../../../support/cluster/fleet.js';
-import { register } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { toAlertQuery } from '../../../../support/manager/alert-query.js';
-import { packageRoot } from '../../../../support/package-root.js';
-import { loadBuild } from '../../../../support/scheduler/cluster.js';
-import { drawSituation, playSituation } from '../../../../support/scheduler/situations.js';
+} from '../../../../support/cluster/fleet.ts';
+import { register } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { toAlertQuery } from '../../../../support/manager/alert-query.ts';
+import { packageRoot } from '../../../../support/package-root.ts';
+import { loadBuild } from '../../../../support/scheduler/cluster.ts';
+import { drawSituation, playSituation } from '../../../../support/scheduler/situations.ts';
 
 /** Longer than any test here. A task with this run time holds its slot for good. */
 const FOREVER_MS = 1e9;

@@ -4,12 +4,12 @@
  * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
  */
 
-import { MAX_NODE_OWNERS, type Token } from '../../../../../src/model/access/credentials.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId } from '../../../../../src/model/ids.js';
-import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.js';
-import { bare, Cluster, register } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { MAX_NODE_OWNERS, type Token } from '../../../../../src/model/access/credentials.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId } from '../../../../../src/model/ids.ts';
+import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.ts';
+import { bare, Cluster, register } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const NODE = nodeId('n');
 const putToken = (id: string, more: Partial<Token> = {}): Command => ({

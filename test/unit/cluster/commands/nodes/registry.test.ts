@@ -10,11 +10,11 @@
  * the latest batch, where `placeable` wakes the scheduler.
  */
 
-import { nodeView } from '../../../../../src/cluster/queries/views.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, session } from '../../../../../src/model/ids.js';
-import { Cluster } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { nodeView } from '../../../../../src/cluster/queries/views.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, session } from '../../../../../src/model/ids.ts';
+import { Cluster } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const drain = (id: string, draining = true): Command => ({
   type: 'setDraining',

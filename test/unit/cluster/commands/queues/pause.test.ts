@@ -6,13 +6,13 @@
  * the latest batch, where `placeable` wakes the scheduler.
  */
 
-import { MAX_PAUSES } from '../../../../../src/cluster/commands/queues/pause.js';
-import { longestWaitSinceMs } from '../../../../../src/cluster/state/queues/start-order.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
-import { bare, Cluster } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { MAX_PAUSES } from '../../../../../src/cluster/commands/queues/pause.ts';
+import { longestWaitSinceMs } from '../../../../../src/cluster/state/queues/start-order.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
+import { bare, Cluster } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /** Without a queue, this pauses the whole cluster. */
 const pause = (queue: string | null = null): Command => ({ type: 'pause', queue });

@@ -11,24 +11,24 @@
  */
 
 import assert from 'node:assert/strict';
-import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import { queueView } from '../../../../../src/cluster/queries/queues/queues.js';
-import { findStartBlocker } from '../../../../../src/cluster/state/queues/start-blockers.js';
-import type { TaskEntry } from '../../../../../src/cluster/state/state.js';
-import { stateBytes } from '../../../../../src/cluster/state/usage.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
+import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import { queueView } from '../../../../../src/cluster/queries/queues/queues.ts';
+import { findStartBlocker } from '../../../../../src/cluster/state/queues/start-blockers.ts';
+import type { TaskEntry } from '../../../../../src/cluster/state/state.ts';
+import { stateBytes } from '../../../../../src/cluster/state/usage.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
 import {
   MAX_QUEUES,
   QUEUE_SETTINGS,
   type QueuePatch,
   type RateBucket,
-} from '../../../../../src/model/queue.js';
-import { chargeStart, rateOpensAt } from '../../../../../src/model/queues/rate-limit.js';
-import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.js';
-import { nextDueMs } from '../../../../../src/scheduler/timers.js';
-import { bare, Cluster, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/model/queue.ts';
+import { chargeStart, rateOpensAt } from '../../../../../src/model/queues/rate-limit.ts';
+import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.ts';
+import { nextDueMs } from '../../../../../src/scheduler/timers.ts';
+import { bare, Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const HOUR = 3_600_000;
 /** `view` reports that no node could run a task of this many slots. */

@@ -4,15 +4,15 @@
  * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
  */
 
-import { scheduleId, taskId } from '../../../../../src/model/ids.js';
+import { scheduleId, taskId } from '../../../../../src/model/ids.ts';
 import {
   NEW_SCHEDULE,
   type Schedule,
   type ScheduleSpec,
-} from '../../../../../src/model/schedule.js';
-import { withOptions } from '../../../../../src/model/tasks/spec.js';
-import { BLANK_SPEC, Cluster, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/model/schedule.ts';
+import { withOptions } from '../../../../../src/model/tasks/spec.ts';
+import { BLANK_SPEC, Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const id = scheduleId('nightly');
 const HOUR = 3_600_000;

@@ -1,8 +1,8 @@
 /** A service remembers which of its versions have failed. */
 
-import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.js';
-import t from '../../../../support/exact-tap.js';
-import { Rollout } from '../../../../support/probation/rollout.js';
+import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.ts';
+import t from '../../../../support/exact-tap.ts';
+import { Rollout } from '../../../../support/probation/rollout.ts';
 
 const failUpdate = (rollout: Rollout): Rollout =>
   rollout.update().change({ failure: 'no progress' }).complete();

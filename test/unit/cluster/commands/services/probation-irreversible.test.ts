@@ -1,7 +1,7 @@
 /** A rollout that upgrades the workers from 0.12.0, and adds an irreversible step. */
 
-import t from '../../../../support/exact-tap.js';
-import { Rollout } from '../../../../support/probation/rollout.js';
+import t from '../../../../support/exact-tap.ts';
+import { Rollout } from '../../../../support/probation/rollout.ts';
 
 t.test('a retry stays on the new version if only that version understands the task', async (t) => {
   const capabilities = { programs: false, handlers: ['mail'], features: ['release-0.12.0'] };

@@ -1,11 +1,11 @@
 /** The details of how probation judges a `stepMismatch`. probation.test.ts has the rule itself. */
 
-import { OLDEST_DATA_VERSION } from '../../../../../src/model/versions.js';
-import { describeProbationWait } from '../../../../../src/protocol/text/probation.js';
-import { NEWEST_VERSION } from '../../../../support/cluster/replicas.js';
-import { times } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
-import { MISMATCH, ONCE, REPORT, Rollout } from '../../../../support/probation/rollout.js';
+import { OLDEST_DATA_VERSION } from '../../../../../src/model/versions.ts';
+import { describeProbationWait } from '../../../../../src/protocol/text/probation.ts';
+import { NEWEST_VERSION } from '../../../../support/cluster/replicas.ts';
+import { times } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
+import { MISMATCH, ONCE, REPORT, Rollout } from '../../../../support/probation/rollout.ts';
 
 const beginAndPass = (): Rollout => Rollout.begin().passWoken();
 

@@ -1,14 +1,14 @@
 /** The settings that get a good release past probation, rollbacks, and new kinds of input. */
 
-import { DEFAULT_UPDATE } from '../../../../../src/model/service.js';
-import { PROGRAM, times } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
+import { DEFAULT_UPDATE } from '../../../../../src/model/service.ts';
+import { PROGRAM, times } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
 import {
   BAD_SCHEMA,
   ONCE,
   Rollout,
   WITHOUT_PROBATION,
-} from '../../../../support/probation/rollout.js';
+} from '../../../../support/probation/rollout.ts';
 
 const STOPS_FIRST = { update: { ...DEFAULT_UPDATE, maxSurge: 0, maxUnavailable: 1 } };
 

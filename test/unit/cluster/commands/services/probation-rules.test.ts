@@ -5,7 +5,7 @@
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../../../support/exact-tap.js';
+import t from '../../../../support/exact-tap.ts';
 
 const MAX_WORDS = 850;
 

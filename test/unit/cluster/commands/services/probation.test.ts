@@ -1,10 +1,10 @@
 /** The rules of src/model/services/probation.ts, in their order. */
 
-import { isUnprovenFor } from '../../../../../src/cluster/queries/services/probation.js';
-import { DEFAULT_UPDATE } from '../../../../../src/model/service.js';
-import { nextDueMs } from '../../../../../src/scheduler/timers.js';
-import { PROGRAM, times } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
+import { isUnprovenFor } from '../../../../../src/cluster/queries/services/probation.ts';
+import { DEFAULT_UPDATE } from '../../../../../src/model/service.ts';
+import { nextDueMs } from '../../../../../src/scheduler/timers.ts';
+import { PROGRAM, times } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
 import {
   BAD_SCHEMA,
   ERROR,
@@ -14,7 +14,7 @@ import {
   REPORT,
   Rollout,
   STEP_MOVE,
-} from '../../../../support/probation/rollout.js';
+} from '../../../../support/probation/rollout.ts';
 
 const withWarmUp = (warmUp: number) => ({ update: { ...DEFAULT_UPDATE, warmUp } });
 const NO_WARM_UP = withWarmUp(0);

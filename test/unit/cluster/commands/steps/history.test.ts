@@ -10,25 +10,25 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import { toTemplate } from '../../../../../src/cluster/commands/workflows/check-submit.js';
+import { toTemplate } from '../../../../../src/cluster/commands/workflows/check-submit.ts';
 import {
   getStepKey,
   listChildResults,
   readHistory,
-} from '../../../../../src/cluster/queries/steps/history.js';
-import { checkpointViews } from '../../../../../src/cluster/queries/steps/views.js';
-import { takeChanges } from '../../../../../src/cluster/state/dirty-set.js';
-import { stateBytes } from '../../../../../src/cluster/state/usage.js';
-import type { Command, CommandOf } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { queueOf } from '../../../../../src/model/queue.js';
-import type { EntryWrite } from '../../../../../src/model/steps/history.js';
-import { type TaskTemplate, WORKFLOW_RUN } from '../../../../../src/model/task.js';
-import type { SerializedValue } from '../../../../../src/model/tasks/payload.js';
-import { nextDueMs } from '../../../../../src/scheduler/timers.js';
-import { Cluster, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { containing } from '../../../../support/pattern.js';
+} from '../../../../../src/cluster/queries/steps/history.ts';
+import { checkpointViews } from '../../../../../src/cluster/queries/steps/views.ts';
+import { takeChanges } from '../../../../../src/cluster/state/dirty-set.ts';
+import { stateBytes } from '../../../../../src/cluster/state/usage.ts';
+import type { Command, CommandOf } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { queueOf } from '../../../../../src/model/queue.ts';
+import type { EntryWrite } from '../../../../../src/model/steps/history.ts';
+import { type TaskTemplate, WORKFLOW_RUN } from '../../../../../src/model/task.ts';
+import type { SerializedValue } from '../../../../../src/model/tasks/payload.ts';
+import { nextDueMs } from '../../../../../src/scheduler/timers.ts';
+import { Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { containing } from '../../../../support/pattern.ts';
 
 type Entry = EntryWrite<TaskTemplate>;
 type Options = Parameters<typeof submit>[1];

@@ -7,20 +7,20 @@
  * a damaged disk, and must accept a history only if its records fit together.
  */
 import { createHash } from 'node:crypto';
-import { encodeRecord } from '../../../../../src/cluster/codec/records.js';
-import { readPart, readSegments } from '../../../../../src/cluster/queries/steps/stream.js';
-import { Records } from '../../../../../src/cluster/salvage/records.js';
-import { readHistory } from '../../../../../src/cluster/salvage/steps.js';
-import { headerOf, rowKey } from '../../../../../src/cluster/state/steps/records.js';
-import { PayloadStore } from '../../../../../src/cluster/state/tasks/payloads.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import { isReset, type Segment } from '../../../../../src/model/steps/stream.js';
-import { measureSegments } from '../../../../../src/model/steps/stream-size.js';
-import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.js';
-import { Cluster, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { seededRandom } from '../../../../support/seeded-random.js';
-import { isQuick } from '../../../../support/slow.js';
+import { encodeRecord } from '../../../../../src/cluster/codec/records.ts';
+import { readPart, readSegments } from '../../../../../src/cluster/queries/steps/stream.ts';
+import { Records } from '../../../../../src/cluster/salvage/records.ts';
+import { readHistory } from '../../../../../src/cluster/salvage/steps.ts';
+import { headerOf, rowKey } from '../../../../../src/cluster/state/steps/records.ts';
+import { PayloadStore } from '../../../../../src/cluster/state/tasks/payloads.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import { isReset, type Segment } from '../../../../../src/model/steps/stream.ts';
+import { measureSegments } from '../../../../../src/model/steps/stream-size.ts';
+import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.ts';
+import { Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { seededRandom } from '../../../../support/seeded-random.ts';
+import { isQuick } from '../../../../support/slow.ts';
 
 type ChunksByStep = Record<string, string[]>;
 

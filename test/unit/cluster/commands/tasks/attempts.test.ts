@@ -8,20 +8,20 @@
  * attempt.
  */
 
-import { toAssignment } from '../../../../../src/cluster/queries/views.js';
-import { listTrouble } from '../../../../../src/manager/alerts/nodes.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import type { ReportItem } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
+import { toAssignment } from '../../../../../src/cluster/queries/views.ts';
+import { listTrouble } from '../../../../../src/manager/alerts/nodes.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import type { ReportItem } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
 import {
   Cluster,
   item,
   NOTHING,
   readInline,
   submit,
-} from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { toAlertQuery } from '../../../../support/manager/alert-query.js';
+} from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { toAlertQuery } from '../../../../support/manager/alert-query.ts';
 
 const NO_BACKOFF = { backoff: { delay: 0 } };
 const loseNode = (cluster: Cluster) =>

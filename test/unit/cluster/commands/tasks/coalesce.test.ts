@@ -8,12 +8,12 @@
  * batch.
  */
 
-import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import type { NodeEntry } from '../../../../../src/cluster/state/entries.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { Unique } from '../../../../../src/model/task.js';
-import { Cluster, changesIn, handler, item, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import type { NodeEntry } from '../../../../../src/cluster/state/entries.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { Unique } from '../../../../../src/model/task.ts';
+import { Cluster, changesIn, handler, item, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const MODES = ['reject', 'ignore', 'replace', 'coalesce'] as const;
 /** A submit with the unique key that all these tests share. */

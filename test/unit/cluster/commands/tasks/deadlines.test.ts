@@ -9,12 +9,12 @@
  * 2, 3 and so on.
  */
 
-import { MAX_RELEASED_PER_BATCH } from '../../../../../src/cluster/state/queues/waiting-tasks.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { nextDueMs } from '../../../../../src/scheduler/timers.js';
-import { bare, Cluster, register, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { checkInvariants } from '../../../../support/invariants/state.js';
+import { MAX_RELEASED_PER_BATCH } from '../../../../../src/cluster/state/queues/waiting-tasks.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { nextDueMs } from '../../../../../src/scheduler/timers.ts';
+import { bare, Cluster, register, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { checkInvariants } from '../../../../support/invariants/state.ts';
 
 const tick = { type: 'tick' } as const;
 

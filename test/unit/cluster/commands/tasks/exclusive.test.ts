@@ -7,10 +7,10 @@
  * of the next batch.
  */
 
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { Cluster, item, register } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { Cluster, item, register } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const [TASK, NODE] = [taskId('a'), nodeId('n')];
 const run = { type: 'exec', argv: ['true'] } as const;

@@ -3,9 +3,9 @@
  * apply.
  */
 
-import type { TaskId } from '../../../../../src/model/ids.js';
-import { times } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
+import type { TaskId } from '../../../../../src/model/ids.ts';
+import { times } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
 import {
   BAD_SCHEMA,
   type Failure,
@@ -14,7 +14,7 @@ import {
   ONCE,
   Rollout,
   STEP_MOVE,
-} from '../../../../support/probation/rollout.js';
+} from '../../../../support/probation/rollout.ts';
 
 const isBlamed = (rollout: Rollout, worker: string): boolean =>
   rollout.getNode(worker).failureRates.length > 0;

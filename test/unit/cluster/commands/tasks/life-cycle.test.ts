@@ -12,22 +12,22 @@
  * `leader.durable()` completes it. P2 and P3 are guarantees in README.md.
  */
 
-import { MAX_PAUSES } from '../../../../../src/cluster/commands/queues/pause.js';
-import { taskView, toAssignment } from '../../../../../src/cluster/queries/views.js';
-import { closePack } from '../../../../../src/cluster/state/tasks/finished.js';
-import { MAX_TOKENS, type Token } from '../../../../../src/model/access/credentials.js';
-import type { Command, Outcome, ReportItem } from '../../../../../src/model/command.js';
-import { epoch, nodeId, scheduleId, session, taskId } from '../../../../../src/model/ids.js';
-import { TASK_OPTIONS } from '../../../../../src/model/task.js';
-import { nextDueMs } from '../../../../../src/scheduler/timers.js';
+import { MAX_PAUSES } from '../../../../../src/cluster/commands/queues/pause.ts';
+import { taskView, toAssignment } from '../../../../../src/cluster/queries/views.ts';
+import { closePack } from '../../../../../src/cluster/state/tasks/finished.ts';
+import { MAX_TOKENS, type Token } from '../../../../../src/model/access/credentials.ts';
+import type { Command, Outcome, ReportItem } from '../../../../../src/model/command.ts';
+import { epoch, nodeId, scheduleId, session, taskId } from '../../../../../src/model/ids.ts';
+import { TASK_OPTIONS } from '../../../../../src/model/task.ts';
+import { nextDueMs } from '../../../../../src/scheduler/timers.ts';
 import {
   BLANK_SPEC,
   Cluster,
   item,
   readInline,
   submit,
-} from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const cancel = (id: string, reason = 'not needed any more'): Command => ({
   type: 'cancel',

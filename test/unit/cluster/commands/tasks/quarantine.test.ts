@@ -10,11 +10,11 @@
  * the latest batch, where `placeable` wakes the scheduler.
  */
 
-import { nodeId, session } from '../../../../../src/model/ids.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
-import { nextDueMs } from '../../../../../src/scheduler/timers.js';
-import { Cluster, item } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { nodeId, session } from '../../../../../src/model/ids.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
+import { nextDueMs } from '../../../../../src/scheduler/timers.ts';
+import { Cluster, item } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /** A node with four slots whose worker crashed twice while running these tasks, and has restarted. */
 function afterTwoCrashes(ids: readonly string[], ranMs = 1000): Cluster {

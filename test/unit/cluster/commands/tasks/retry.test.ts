@@ -7,10 +7,10 @@
  * the latest batch, where `placeable` wakes the scheduler.
  */
 
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { Cluster, item, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { Cluster, item, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });

@@ -5,13 +5,13 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import type { Command } from '../../../../../src/model/command.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { Unique } from '../../../../../src/model/task.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
-import { Cluster, submit } from '../../../../support/cluster/replicas.js';
-import { add, job, workflow } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
+import type { Command } from '../../../../../src/model/command.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { Unique } from '../../../../../src/model/task.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
+import { Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import { add, job, workflow } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const unique = (
   onConflict: Unique['onConflict'] = 'reject',

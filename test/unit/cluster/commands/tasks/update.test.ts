@@ -5,10 +5,10 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import type { Command } from '../../../../../src/model/command.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import { Cluster, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import type { Command } from '../../../../../src/model/command.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import { Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const update = (id: string, change: { priority?: number; runAt?: number }): Command => ({
   type: 'updateTask',

@@ -7,26 +7,26 @@
  * instead of running.
  */
 import assert from 'node:assert/strict';
-import { specFromRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import { toTemplate } from '../../../../../src/cluster/commands/workflows/check-submit.js';
-import { findStartBlocker } from '../../../../../src/cluster/state/queues/start-blockers.js';
-import { findFinished, findRemains } from '../../../../../src/cluster/state/tasks/finished.js';
-import { toWorkflowTask, withLinks } from '../../../../../src/manager/tasks/dependencies.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import type { FullSpec } from '../../../../../src/model/task.js';
-import { type OptionChanges, withOptions } from '../../../../../src/model/tasks/spec.js';
-import { getEnding } from '../../../../../src/model/workflow.js';
-import { handler, item, Replica, register } from '../../../../support/cluster/replicas.js';
+import { specFromRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import { toTemplate } from '../../../../../src/cluster/commands/workflows/check-submit.ts';
+import { findStartBlocker } from '../../../../../src/cluster/state/queues/start-blockers.ts';
+import { findFinished, findRemains } from '../../../../../src/cluster/state/tasks/finished.ts';
+import { toWorkflowTask, withLinks } from '../../../../../src/manager/tasks/dependencies.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import type { FullSpec } from '../../../../../src/model/task.ts';
+import { type OptionChanges, withOptions } from '../../../../../src/model/tasks/spec.ts';
+import { getEnding } from '../../../../../src/model/workflow.ts';
+import { handler, item, Replica, register } from '../../../../support/cluster/replicas.ts';
 import {
   type Action,
   type Definition,
   Model,
   type On,
   play,
-} from '../../../../support/cluster/workflow-model.js';
-import t from '../../../../support/exact-tap.js';
-import { SimRandom } from '../../../../support/simulated/random.js';
+} from '../../../../support/cluster/workflow-model.ts';
+import t from '../../../../support/exact-tap.ts';
+import { SimRandom } from '../../../../support/simulated/random.ts';
 
 const NODE = nodeId('n');
 const SKIP_CODE = 78;

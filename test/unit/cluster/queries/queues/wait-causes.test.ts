@@ -1,18 +1,18 @@
 /** The counts, the headline, a task's reason and its explanation agree on why a backlog waits. */
 
-import { countDemands } from '../../../../../src/cluster/queries/queues/demand.js';
-import { queueView } from '../../../../../src/cluster/queries/queues/queues.js';
-import { holdGroup } from '../../../../../src/cluster/state/queues/groups.js';
-import { findBottleneck } from '../../../../../src/manager/leadership/queues/bottleneck.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { QueuePatch } from '../../../../../src/model/queue.js';
-import { must } from '../../../../../src/model/util/invariant.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
-import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.js';
-import { Scheduler } from '../../../../../src/scheduler/scheduler.js';
-import { Cluster, submit } from '../../../../support/cluster/replicas.js';
-import { type Options, setQueue, times } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
+import { countDemands } from '../../../../../src/cluster/queries/queues/demand.ts';
+import { queueView } from '../../../../../src/cluster/queries/queues/queues.ts';
+import { holdGroup } from '../../../../../src/cluster/state/queues/groups.ts';
+import { findBottleneck } from '../../../../../src/manager/leadership/queues/bottleneck.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { QueuePatch } from '../../../../../src/model/queue.ts';
+import { must } from '../../../../../src/model/util/invariant.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
+import { createCauseContext } from '../../../../../src/scheduler/explain/pending-reason.ts';
+import { Scheduler } from '../../../../../src/scheduler/scheduler.ts';
+import { Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import { type Options, setQueue, times } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const perSecond = (max: number, burst: number | null = null) => ({ max, per: 1000, burst });
 

@@ -4,13 +4,13 @@ import {
   awaitsWorker,
   expectsWorker,
   listPreviousHandlers,
-} from '../../../../../src/cluster/queries/services/awaited-workers.js';
-import { listWorkersOf } from '../../../../../src/cluster/queries/services/instance-workers.js';
-import type { Instance } from '../../../../../src/model/service.js';
-import { must } from '../../../../../src/model/util/invariant.js';
-import { times } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
-import { Rollout, WITHOUT_PROBATION } from '../../../../support/probation/rollout.js';
+} from '../../../../../src/cluster/queries/services/awaited-workers.ts';
+import { listWorkersOf } from '../../../../../src/cluster/queries/services/instance-workers.ts';
+import type { Instance } from '../../../../../src/model/service.ts';
+import { must } from '../../../../../src/model/util/invariant.ts';
+import { times } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
+import { Rollout, WITHOUT_PROBATION } from '../../../../support/probation/rollout.ts';
 
 const BOTH = ['mail', 'report'];
 const OTHER = { serviceId: 'other' };

@@ -7,16 +7,16 @@ import {
   findOutgoingSubmitter,
   isOnStandby,
   listPossibleSubmitters,
-} from '../../../../../src/cluster/queries/services/standby-workers.js';
-import { DEFAULT_UPDATE, type ServiceSettings } from '../../../../../src/model/service.js';
-import { must } from '../../../../../src/model/util/invariant.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/cluster/queries/services/standby-workers.ts';
+import { DEFAULT_UPDATE, type ServiceSettings } from '../../../../../src/model/service.ts';
+import { must } from '../../../../../src/model/util/invariant.ts';
+import t from '../../../../support/exact-tap.ts';
 import {
   BAD_SCHEMA,
   REPORT,
   Rollout,
   WITHOUT_PROBATION,
-} from '../../../../support/probation/rollout.js';
+} from '../../../../support/probation/rollout.ts';
 
 const SHOP = { application: 'shop' };
 const WEB = { serviceId: 'web' };

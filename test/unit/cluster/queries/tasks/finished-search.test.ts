@@ -7,8 +7,8 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import * as fc from 'fast-check';
-import { packMayMatch } from '../../../../../src/cluster/queries/events.js';
-import { FinishedSearch } from '../../../../../src/cluster/queries/tasks/finished-search.js';
+import { packMayMatch } from '../../../../../src/cluster/queries/events.ts';
+import { FinishedSearch } from '../../../../../src/cluster/queries/tasks/finished-search.ts';
 import {
   ANY_TASK,
   compactJson,
@@ -16,23 +16,23 @@ import {
   getTaskTime,
   matches,
   type TaskQuery,
-} from '../../../../../src/cluster/queries/tasks/list.js';
-import { findTask } from '../../../../../src/cluster/queries/views.js';
-import { closePack } from '../../../../../src/cluster/state/tasks/finished.js';
-import { FinishedPack } from '../../../../../src/cluster/state/tasks/finished-pack.js';
+} from '../../../../../src/cluster/queries/tasks/list.ts';
+import { findTask } from '../../../../../src/cluster/queries/views.ts';
+import { closePack } from '../../../../../src/cluster/state/tasks/finished.ts';
+import { FinishedPack } from '../../../../../src/cluster/state/tasks/finished-pack.ts';
 import {
   createListSource,
   readTaskPage,
-} from '../../../../../src/manager/api/handlers/tasks/list.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import { queueOf } from '../../../../../src/model/queue.js';
-import type { FullTask } from '../../../../../src/model/task.js';
-import { formatErrorChain } from '../../../../../src/model/tasks/error-text.js';
-import { decodeValue, payloadContains } from '../../../../../src/shared/payload.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../../support/manager/virtual-cluster.js';
-import { isQuick } from '../../../../support/slow.js';
+} from '../../../../../src/manager/api/handlers/tasks/list.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import { queueOf } from '../../../../../src/model/queue.ts';
+import type { FullTask } from '../../../../../src/model/task.ts';
+import { formatErrorChain } from '../../../../../src/model/tasks/error-text.ts';
+import { decodeValue, payloadContains } from '../../../../../src/shared/payload.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
+import { isQuick } from '../../../../support/slow.ts';
 
 interface Outcome {
   readonly state: 'succeeded' | 'failed';

@@ -10,11 +10,11 @@
  * are bounds for a heuristic, not exact results.
  */
 
-import { listTrouble } from '../../../../../src/manager/alerts/nodes.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { Task } from '../../../../../src/model/task.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
+import { listTrouble } from '../../../../../src/manager/alerts/nodes.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { Task } from '../../../../../src/model/task.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
 import {
   createHalfFull,
   Fleet,
@@ -22,9 +22,9 @@ import {
   run as forHandler,
   on,
   START,
-} from '../../../../support/cluster/fleet.js';
-import t from '../../../../support/exact-tap.js';
-import { toAlertQuery } from '../../../../support/manager/alert-query.js';
+} from '../../../../support/cluster/fleet.ts';
+import t from '../../../../support/exact-tap.ts';
+import { toAlertQuery } from '../../../../support/manager/alert-query.ts';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;

@@ -7,12 +7,12 @@
  * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
-import { nodeView } from '../../../../../src/cluster/queries/views.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import type { QueuePatch } from '../../../../../src/model/queue.js';
-import { HANDED_BACK } from '../../../../../src/model/tasks/prefetch.js';
-import { Cluster } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { nodeView } from '../../../../../src/cluster/queries/views.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import type { QueuePatch } from '../../../../../src/model/queue.ts';
+import { HANDED_BACK } from '../../../../../src/model/tasks/prefetch.ts';
+import { Cluster } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 type Request = Parameters<Cluster['submit']>[1];
 const CAPABILITIES = { programs: true, handlers: ['work'], features: ['prefetch'] };

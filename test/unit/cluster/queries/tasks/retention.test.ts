@@ -8,27 +8,27 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import { findTask } from '../../../../../src/cluster/queries/views.js';
-import { readFinishedSlots } from '../../../../../src/cluster/state/comparable-records.js';
-import { taskRetentionController } from '../../../../../src/manager/leadership/controllers/retention.js';
-import { parseTimingAndLimits } from '../../../../../src/manager/numeric-options.js';
+import type { SpecRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import { findTask } from '../../../../../src/cluster/queries/views.ts';
+import { readFinishedSlots } from '../../../../../src/cluster/state/comparable-records.ts';
+import { taskRetentionController } from '../../../../../src/manager/leadership/controllers/retention.ts';
+import { parseTimingAndLimits } from '../../../../../src/manager/numeric-options.ts';
 import {
   type ClusterFlags,
   findDifferences,
-} from '../../../../../src/manager/shared/cluster-flags.js';
+} from '../../../../../src/manager/shared/cluster-flags.ts';
 import {
   DEFAULT_LIMITS,
   DEFAULT_TASK_RETENTION_MS,
   type Limits,
-} from '../../../../../src/manager/shared/config.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { QueuePatch } from '../../../../../src/model/queue.js';
-import { Cluster, handler, item, submit } from '../../../../support/cluster/replicas.js';
-import { Story } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
-import { containing } from '../../../../support/pattern.js';
+} from '../../../../../src/manager/shared/config.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { QueuePatch } from '../../../../../src/model/queue.ts';
+import { Cluster, handler, item, submit } from '../../../../support/cluster/replicas.ts';
+import { Story } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
+import { containing } from '../../../../support/pattern.ts';
 
 const WINDOW_MS = DEFAULT_LIMITS.retryWindowMs;
 const HOUR_MS = 3_600_000;

@@ -7,9 +7,9 @@ import {
   collapse,
   MAX_EDGE_LENGTH,
   MAX_STAGES,
-} from '../../../../../src/cluster/queries/workflows/stages.js';
-import { MAX_WORKFLOW_TASKS } from '../../../../../src/model/workflow.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/cluster/queries/workflows/stages.ts';
+import { MAX_WORKFLOW_TASKS } from '../../../../../src/model/workflow.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /** `dependencies` are the indexes of earlier members. */
 const member = (kind: string, ...dependencies: number[]) => ({ kind, dependencies });

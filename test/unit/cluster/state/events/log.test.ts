@@ -7,27 +7,27 @@
  * both look up written packs with `replica.finished`.
  */
 
-import { EventReader } from '../../../../../src/cluster/codec/event-reader.js';
+import { EventReader } from '../../../../../src/cluster/codec/event-reader.ts';
 import {
   ALL_EVENTS_PREFIX,
   eventPackKey,
   USER_EVENTS_PREFIX,
-} from '../../../../../src/cluster/codec/records.js';
-import { EventTail } from '../../../../../src/cluster/queries/events.js';
-import { StateRestorer } from '../../../../../src/cluster/state/restore.js';
-import { createState } from '../../../../../src/cluster/state/state.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { type Event, getEventType } from '../../../../../src/model/event.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import { withOptions } from '../../../../../src/model/tasks/spec.js';
+} from '../../../../../src/cluster/codec/records.ts';
+import { EventTail } from '../../../../../src/cluster/queries/events.ts';
+import { StateRestorer } from '../../../../../src/cluster/state/restore.ts';
+import { createState } from '../../../../../src/cluster/state/state.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { type Event, getEventType } from '../../../../../src/model/event.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import { withOptions } from '../../../../../src/model/tasks/spec.ts';
 import {
   Cluster,
   changesIn,
   handler,
   Replica,
   submit,
-} from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const lineOf = (change: Event): string =>
   [

@@ -1,6 +1,6 @@
-import { AttemptLogs } from '../../../../../src/cluster/state/steps/attempt-logs.js';
-import { epoch, nodeId, taskId } from '../../../../../src/model/ids.js';
-import t from '../../../../support/exact-tap.js';
+import { AttemptLogs } from '../../../../../src/cluster/state/steps/attempt-logs.ts';
+import { epoch, nodeId, taskId } from '../../../../../src/model/ids.ts';
+import t from '../../../../support/exact-tap.ts';
 
 t.test('the logs of a task are bounded, and adding one writes few records', async (t) => {
   const [logs, restored] = [new AttemptLogs(), new AttemptLogs()];

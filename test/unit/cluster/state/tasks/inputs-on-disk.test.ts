@@ -6,17 +6,17 @@
  * in records called *packs*. `replica.take()` starts a write, and `replica.durable()` completes it.
  */
 import { randomBytes } from 'node:crypto';
-import { encodeUnfinishedPack, splitKey } from '../../../../../src/cluster/codec/records.js';
-import { reconcile } from '../../../../../src/cluster/salvage/reconcile.js';
-import { Records } from '../../../../../src/cluster/salvage/records.js';
-import { hasTexts, readTexts } from '../../../../../src/cluster/state/tasks/inputs-on-disk.js';
-import { residentBytes, stateBytes } from '../../../../../src/cluster/state/usage.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { ClusterSettings } from '../../../../../src/model/settings.js';
-import type { Task } from '../../../../../src/model/task.js';
-import { Cluster, handler, Replica, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { encodeUnfinishedPack, splitKey } from '../../../../../src/cluster/codec/records.ts';
+import { reconcile } from '../../../../../src/cluster/salvage/reconcile.ts';
+import { Records } from '../../../../../src/cluster/salvage/records.ts';
+import { hasTexts, readTexts } from '../../../../../src/cluster/state/tasks/inputs-on-disk.ts';
+import { residentBytes, stateBytes } from '../../../../../src/cluster/state/usage.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { ClusterSettings } from '../../../../../src/model/settings.ts';
+import type { Task } from '../../../../../src/model/task.ts';
+import { Cluster, handler, Replica, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const MIB = 1 << 20;
 const toInput = (id: string): string => id.padEnd(2000, '.');

@@ -2,24 +2,24 @@
  * The newest record of finished tasks, called the *open pack*, takes further tasks after it has been
  * written (src/cluster/state/tasks/finished.ts).
  */
-import type { Entry } from '../../../../../raft/entry.js';
-import { logIndex, NO_TERM } from '../../../../../raft/ids.js';
-import { decodeFinishedHeader, finishedKey } from '../../../../../src/cluster/codec/records.js';
-import { encodeBatch } from '../../../../../src/cluster/commands/command-batch.js';
-import { FinishedSearch } from '../../../../../src/cluster/queries/tasks/finished-search.js';
-import { ANY_TASK } from '../../../../../src/cluster/queries/tasks/list.js';
-import { findTask } from '../../../../../src/cluster/queries/views.js';
-import { takeChanges } from '../../../../../src/cluster/state/dirty-set.js';
-import { FinishedPreload } from '../../../../../src/cluster/state/restore.js';
-import { readRecord } from '../../../../../src/cluster/state/tasks/finished.js';
-import { salvageState } from '../../../../../src/manager/bootstrap/salvage-state.js';
-import { DigestBuilder } from '../../../../../src/manager/replica/digest.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { Head } from '../../../../../storage/head.js';
-import { Replica, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import type { Entry } from '../../../../../raft/entry.ts';
+import { logIndex, NO_TERM } from '../../../../../raft/ids.ts';
+import { decodeFinishedHeader, finishedKey } from '../../../../../src/cluster/codec/records.ts';
+import { encodeBatch } from '../../../../../src/cluster/commands/command-batch.ts';
+import { FinishedSearch } from '../../../../../src/cluster/queries/tasks/finished-search.ts';
+import { ANY_TASK } from '../../../../../src/cluster/queries/tasks/list.ts';
+import { findTask } from '../../../../../src/cluster/queries/views.ts';
+import { takeChanges } from '../../../../../src/cluster/state/dirty-set.ts';
+import { FinishedPreload } from '../../../../../src/cluster/state/restore.ts';
+import { readRecord } from '../../../../../src/cluster/state/tasks/finished.ts';
+import { salvageState } from '../../../../../src/manager/bootstrap/salvage-state.ts';
+import { DigestBuilder } from '../../../../../src/manager/replica/digest.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { Head } from '../../../../../storage/head.ts';
+import { Replica, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const finish = (id: string): Command[] => [
   submit(id, { labels: { order: id } }),

@@ -10,22 +10,22 @@
  * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
-import { toStoredPayload, toTemplateInput } from '../../../../../src/cluster/codec/payload.js';
-import { payloadKey } from '../../../../../src/cluster/codec/records.js';
-import { decodeBatch, encodeBatch } from '../../../../../src/cluster/commands/command-batch.js';
-import { sameInput, specFromRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import { taskView } from '../../../../../src/cluster/queries/views.js';
-import { takeChanges } from '../../../../../src/cluster/state/dirty-set.js';
-import { stateBytes } from '../../../../../src/cluster/state/usage.js';
-import { salvageState } from '../../../../../src/manager/bootstrap/salvage-state.js';
-import { withLinks } from '../../../../../src/manager/tasks/dependencies.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { epoch, nodeId, scheduleId, session, taskId } from '../../../../../src/model/ids.js';
-import { NO_RESULT } from '../../../../../src/model/task.js';
-import type { EncodedPayload } from '../../../../../src/model/tasks/payload.js';
-import { decodeToValues, encodeValue } from '../../../../../src/shared/payload.js';
-import { BLANK_SPEC, Cluster, handler, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
+import { toStoredPayload, toTemplateInput } from '../../../../../src/cluster/codec/payload.ts';
+import { payloadKey } from '../../../../../src/cluster/codec/records.ts';
+import { decodeBatch, encodeBatch } from '../../../../../src/cluster/commands/command-batch.ts';
+import { sameInput, specFromRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import { taskView } from '../../../../../src/cluster/queries/views.ts';
+import { takeChanges } from '../../../../../src/cluster/state/dirty-set.ts';
+import { stateBytes } from '../../../../../src/cluster/state/usage.ts';
+import { salvageState } from '../../../../../src/manager/bootstrap/salvage-state.ts';
+import { withLinks } from '../../../../../src/manager/tasks/dependencies.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { epoch, nodeId, scheduleId, session, taskId } from '../../../../../src/model/ids.ts';
+import { NO_RESULT } from '../../../../../src/model/task.ts';
+import type { EncodedPayload } from '../../../../../src/model/tasks/payload.ts';
+import { decodeToValues, encodeValue } from '../../../../../src/shared/payload.ts';
+import { BLANK_SPEC, Cluster, handler, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const large = (seed: string, length = 5000) => ({
   run: { ...handler, input: { a: 1, text: ''.padEnd(length, `${seed}\t語\0`) } },

@@ -9,19 +9,19 @@
  */
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { findTask } from '../../../../../src/cluster/queries/views.js';
-import { stateBytes } from '../../../../../src/cluster/state/usage.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, type TaskId, taskId } from '../../../../../src/model/ids.js';
-import type { Task } from '../../../../../src/model/task.js';
+import { findTask } from '../../../../../src/cluster/queries/views.ts';
+import { stateBytes } from '../../../../../src/cluster/state/usage.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, type TaskId, taskId } from '../../../../../src/model/ids.ts';
+import type { Task } from '../../../../../src/model/task.ts';
 import {
   NEW_STATUS,
   OWN_OPTIONS,
   SHARED_OPTIONS,
   TASKS_PER_UNFINISHED_PACK,
-} from '../../../../../src/model/task.js';
-import { explain } from '../../../../../src/scheduler/explain/explain.js';
-import { Scheduler } from '../../../../../src/scheduler/scheduler.js';
+} from '../../../../../src/model/task.ts';
+import { explain } from '../../../../../src/scheduler/explain/explain.ts';
+import { Scheduler } from '../../../../../src/scheduler/scheduler.ts';
 import {
   bare,
   Cluster,
@@ -30,11 +30,11 @@ import {
   Replica,
   register,
   submit,
-} from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { checkInvariants } from '../../../../support/invariants/state.js';
-import { plan } from '../../../../support/scheduler/plan.js';
-import { slow } from '../../../../support/slow.js';
+} from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { checkInvariants } from '../../../../support/invariants/state.ts';
+import { plan } from '../../../../support/scheduler/plan.ts';
+import { slow } from '../../../../support/slow.ts';
 
 /** Submits the tasks with numbers from `from` up to, but not including, `to`. */
 const submitRange = (

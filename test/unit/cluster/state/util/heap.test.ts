@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
-import { Heap } from '../../../../../src/cluster/state/util/heap.js';
-import t from '../../../../support/exact-tap.js';
+import { Heap } from '../../../../../src/cluster/state/util/heap.ts';
+import t from '../../../../support/exact-tap.ts';
 
 interface Item {
   key: number;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { StickyMap } from '../../../../../src/cluster/state/util/sticky-map.js';
-import t from '../../../../support/exact-tap.js';
-import { seededRandom } from '../../../../support/seeded-random.js';
+import { StickyMap } from '../../../../../src/cluster/state/util/sticky-map.ts';
+import t from '../../../../support/exact-tap.ts';
+import { seededRandom } from '../../../../support/seeded-random.ts';
 
 // For speed, a StickyMap keeps deleted keys for a while. Callers must not be able to notice that.
 t.test('a sticky map has the content of a Map, whatever comes and goes', async (t) => {

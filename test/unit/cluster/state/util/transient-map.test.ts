@@ -1,5 +1,5 @@
-import { TransientMap } from '../../../../../src/cluster/state/util/transient-map.js';
-import t from '../../../../support/exact-tap.js';
+import { TransientMap } from '../../../../../src/cluster/state/util/transient-map.ts';
+import t from '../../../../support/exact-tap.ts';
 
 // All empty TransientMaps use the same inner Map. Callers must not be able to notice that.
 t.test(

@@ -8,22 +8,22 @@
  */
 
 import { randomBytes } from 'node:crypto';
-import { specFromRequest } from '../../../../../src/cluster/commands/tasks/spec.js';
-import { toTemplate } from '../../../../../src/cluster/commands/workflows/check-submit.js';
-import { MAX_WORK_PER_BATCH } from '../../../../../src/cluster/commands/workflows/end-tasks.js';
-import { EventTail } from '../../../../../src/cluster/queries/events.js';
-import { taskView } from '../../../../../src/cluster/queries/views.js';
-import { listResults } from '../../../../../src/cluster/queries/workflows/workflows.js';
-import { payloadStorageBytes, stateBytes } from '../../../../../src/cluster/state/usage.js';
-import { toWorkflowTask, withLinks } from '../../../../../src/manager/tasks/dependencies.js';
-import type { Command } from '../../../../../src/model/command.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import type { FullSpec } from '../../../../../src/model/task.js';
-import type { EncodedPayload } from '../../../../../src/model/tasks/payload.js';
-import { countTasks } from '../../../../../src/model/workflow.js';
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.js';
-import { encodeValue } from '../../../../../src/shared/payload.js';
-import { WorkflowChecker } from '../../../../simulation/checkers/workflows.js';
+import { specFromRequest } from '../../../../../src/cluster/commands/tasks/spec.ts';
+import { toTemplate } from '../../../../../src/cluster/commands/workflows/check-submit.ts';
+import { MAX_WORK_PER_BATCH } from '../../../../../src/cluster/commands/workflows/end-tasks.ts';
+import { EventTail } from '../../../../../src/cluster/queries/events.ts';
+import { taskView } from '../../../../../src/cluster/queries/views.ts';
+import { listResults } from '../../../../../src/cluster/queries/workflows/workflows.ts';
+import { payloadStorageBytes, stateBytes } from '../../../../../src/cluster/state/usage.ts';
+import { toWorkflowTask, withLinks } from '../../../../../src/manager/tasks/dependencies.ts';
+import type { Command } from '../../../../../src/model/command.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import type { FullSpec } from '../../../../../src/model/task.ts';
+import type { EncodedPayload } from '../../../../../src/model/tasks/payload.ts';
+import { countTasks } from '../../../../../src/model/workflow.ts';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import { encodeValue } from '../../../../../src/shared/payload.ts';
+import { WorkflowChecker } from '../../../../simulation/checkers/workflows.ts';
 import {
   Cluster,
   handler,
@@ -31,10 +31,10 @@ import {
   Replica,
   register,
   submit,
-} from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { SimRandom } from '../../../../support/simulated/random.js';
-import { slow } from '../../../../support/slow.js';
+} from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { SimRandom } from '../../../../support/simulated/random.ts';
+import { slow } from '../../../../support/slow.ts';
 
 type Links = Pick<TaskRequest, 'dependsOn' | 'array'> & { readonly input?: Uint8Array };
 const toSpec = (id: string, { input, ...links }: Links): FullSpec =>

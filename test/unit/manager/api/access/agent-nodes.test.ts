@@ -5,11 +5,11 @@
  * `retryAfterMs: null` tells the worker that waiting will not help.
  */
 
-import type { Caller } from '../../../../../src/manager/shared/roles.js';
-import type { Role } from '../../../../../src/model/access/credentials.js';
-import type { NodeId } from '../../../../../src/model/ids.js';
-import t from '../../../../support/exact-tap.js';
-import { ServiceCluster } from '../../../../support/services/service-cluster.js';
+import type { Caller } from '../../../../../src/manager/shared/roles.ts';
+import type { Role } from '../../../../../src/model/access/credentials.ts';
+import type { NodeId } from '../../../../../src/model/ids.ts';
+import t from '../../../../support/exact-tap.ts';
+import { ServiceCluster } from '../../../../support/services/service-cluster.ts';
 
 const OWNED_BY_AGENT = {
   code: 'nodeConflict',

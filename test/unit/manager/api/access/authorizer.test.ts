@@ -3,18 +3,18 @@
  * admitted caller, or the code of the error. client-certificate.test.ts covers certificates.
  */
 import { Socket } from 'node:net';
-import { NO_SERVER } from '../../../../../raft/ids.js';
-import type { AccessRule } from '../../../../../src/manager/api/access/authorizer.js';
-import { toNodeKey } from '../../../../../src/manager/api/access/node-token.js';
-import { restrictToProxyPort } from '../../../../../src/manager/api/access/proxy-port.js';
-import { reauthorizePeriodically } from '../../../../../src/manager/api/access/reauthorize.js';
-import { newLogin } from '../../../../../src/manager/keys/login.js';
-import { routes } from '../../../../../src/protocol/routes.js';
-import { loginHeader, nodeHeader } from '../../../../../src/protocol/token.js';
-import { systemRandom } from '../../../../../src/shared/random.js';
-import t from '../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
-import { createToken, Gatekeeper, getVerdict, needing } from './gatekeeper.js';
+import { NO_SERVER } from '../../../../../raft/ids.ts';
+import type { AccessRule } from '../../../../../src/manager/api/access/authorizer.ts';
+import { toNodeKey } from '../../../../../src/manager/api/access/node-token.ts';
+import { restrictToProxyPort } from '../../../../../src/manager/api/access/proxy-port.ts';
+import { reauthorizePeriodically } from '../../../../../src/manager/api/access/reauthorize.ts';
+import { newLogin } from '../../../../../src/manager/keys/login.ts';
+import { routes } from '../../../../../src/protocol/routes.ts';
+import { loginHeader, nodeHeader } from '../../../../../src/protocol/token.ts';
+import { systemRandom } from '../../../../../src/shared/random.ts';
+import t from '../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
+import { createToken, Gatekeeper, getVerdict, needing } from './gatekeeper.ts';
 
 const READ = needing('read');
 const WORKER = needing('worker');

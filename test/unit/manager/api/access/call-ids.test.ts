@@ -1,7 +1,7 @@
 /** The id of a call (`x-quorate-call`) belongs to its token, even if another token uses it too. */
-import t from '../../../../support/exact-tap.js';
-import { createToken, type Holder, revoke } from '../../../../support/manager/two-teams.js';
-import { ServiceCluster } from '../../../../support/services/service-cluster.js';
+import t from '../../../../support/exact-tap.ts';
+import { createToken, type Holder, revoke } from '../../../../support/manager/two-teams.ts';
+import { ServiceCluster } from '../../../../support/services/service-cluster.ts';
 
 const asTry = (holder: Holder, tryNumber: number) => ({
   ...holder,

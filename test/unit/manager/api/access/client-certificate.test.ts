@@ -8,13 +8,13 @@ import {
   createCa,
   issueCertificate,
   keyFingerprint,
-} from '../../../../../src/manager/keys/certificates.js';
-import type { Caller } from '../../../../../src/manager/shared/roles.js';
-import type { CertificateSubject } from '../../../../../src/protocol/certificate-subject.js';
-import { routes } from '../../../../../src/protocol/routes.js';
-import { systemRandom } from '../../../../../src/shared/random.js';
-import t from '../../../../support/exact-tap.js';
-import { CLUSTER_ID, createToken, Gatekeeper, needing } from './gatekeeper.js';
+} from '../../../../../src/manager/keys/certificates.ts';
+import type { Caller } from '../../../../../src/manager/shared/roles.ts';
+import type { CertificateSubject } from '../../../../../src/protocol/certificate-subject.ts';
+import { routes } from '../../../../../src/protocol/routes.ts';
+import { systemRandom } from '../../../../../src/shared/random.ts';
+import t from '../../../../support/exact-tap.ts';
+import { CLUSTER_ID, createToken, Gatekeeper, needing } from './gatekeeper.ts';
 
 const ISSUED_AT = new Gatekeeper().clock.wallMs();
 const CA = createCa(systemRandom, CLUSTER_ID, ISSUED_AT, null);

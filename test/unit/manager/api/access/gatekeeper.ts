@@ -3,19 +3,19 @@
  * directly, and chooses what the manager learns when it next reads the leader's state.
  */
 import type { Socket } from 'node:net';
-import { createState } from '../../../../../src/cluster/state/state.js';
-import { type AccessRule, Authorizer } from '../../../../../src/manager/api/access/authorizer.js';
-import type { Keyring } from '../../../../../src/manager/keys/keyring.js';
-import { newToken } from '../../../../../src/manager/keys/token.js';
-import type { Replica } from '../../../../../src/manager/replica/replica.js';
-import type { Caller } from '../../../../../src/manager/shared/roles.js';
-import type { Role, Token } from '../../../../../src/model/access/credentials.js';
-import type { RequiredRole } from '../../../../../src/model/access/permissions.js';
-import { nodeId } from '../../../../../src/model/ids.js';
-import type { QuorateError } from '../../../../../src/protocol/errors.js';
-import { bearer } from '../../../../../src/protocol/token.js';
-import { systemRandom } from '../../../../../src/shared/random.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
+import { createState } from '../../../../../src/cluster/state/state.ts';
+import { type AccessRule, Authorizer } from '../../../../../src/manager/api/access/authorizer.ts';
+import type { Keyring } from '../../../../../src/manager/keys/keyring.ts';
+import { newToken } from '../../../../../src/manager/keys/token.ts';
+import type { Replica } from '../../../../../src/manager/replica/replica.ts';
+import type { Caller } from '../../../../../src/manager/shared/roles.ts';
+import type { Role, Token } from '../../../../../src/model/access/credentials.ts';
+import type { RequiredRole } from '../../../../../src/model/access/permissions.ts';
+import { nodeId } from '../../../../../src/model/ids.ts';
+import type { QuorateError } from '../../../../../src/protocol/errors.ts';
+import { bearer } from '../../../../../src/protocol/token.ts';
+import { systemRandom } from '../../../../../src/shared/random.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
 
 export const CLUSTER_ID = 'c1';
 

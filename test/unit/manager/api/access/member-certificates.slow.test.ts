@@ -11,28 +11,28 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { WebSocket } from 'ws';
-import { logIndex } from '../../../../../raft/ids.js';
-import { CLUSTER_NAME, isManager } from '../../../../../src/client/access/trust.js';
-import { createHttpTransport } from '../../../../../src/client/transport/http-call.js';
-import { formatForwardedCaller } from '../../../../../src/manager/api/access/client-certificate.js';
-import { issueCertificate } from '../../../../../src/manager/keys/certificates.js';
-import { Keyring, readKeyring } from '../../../../../src/manager/keys/keyring.js';
-import type { CertificateAuthority, Role } from '../../../../../src/model/access/credentials.js';
-import type { RouteName } from '../../../../../src/protocol/routes.js';
-import type { Transport } from '../../../../../src/protocol/transport.js';
-import { WORKER_CONNECT_PATH } from '../../../../../src/protocol/worker-messages.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import { systemRandom as random } from '../../../../../src/shared/random.js';
-import { WorkerKeys } from '../../../../../src/worker/connection/keys.js';
-import { Worker } from '../../../../../src/worker/index.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
+import { logIndex } from '../../../../../raft/ids.ts';
+import { CLUSTER_NAME, isManager } from '../../../../../src/client/access/trust.ts';
+import { createHttpTransport } from '../../../../../src/client/transport/http-call.ts';
+import { formatForwardedCaller } from '../../../../../src/manager/api/access/client-certificate.ts';
+import { issueCertificate } from '../../../../../src/manager/keys/certificates.ts';
+import { Keyring, readKeyring } from '../../../../../src/manager/keys/keyring.ts';
+import type { CertificateAuthority, Role } from '../../../../../src/model/access/credentials.ts';
+import type { RouteName } from '../../../../../src/protocol/routes.ts';
+import type { Transport } from '../../../../../src/protocol/transport.ts';
+import { WORKER_CONNECT_PATH } from '../../../../../src/protocol/worker-messages.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import { systemRandom as random } from '../../../../../src/shared/random.ts';
+import { WorkerKeys } from '../../../../../src/worker/connection/keys.ts';
+import { Worker } from '../../../../../src/worker/index.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
 import {
   InProcessCluster,
   startTlsCluster,
-} from '../../../../support/manager/in-process-cluster.js';
-import { containing } from '../../../../support/pattern.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../support/manager/in-process-cluster.ts';
+import { containing } from '../../../../support/pattern.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

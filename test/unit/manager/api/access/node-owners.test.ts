@@ -1,18 +1,18 @@
 /** Which worker may claim the name of a node, and what a refused worker is told. */
-import type { ClaimRejection } from '../../../../../src/cluster/commands/nodes/owners.js';
+import type { ClaimRejection } from '../../../../../src/cluster/commands/nodes/owners.ts';
 import {
   ownershipError,
   refuseAgentNode,
   toClaim,
-} from '../../../../../src/manager/api/access/node-owners.js';
-import type { Replica } from '../../../../../src/manager/replica/replica.js';
-import { ANONYMOUS, type Caller } from '../../../../../src/manager/shared/roles.js';
-import type { Token } from '../../../../../src/model/access/credentials.js';
-import { nodeId } from '../../../../../src/model/ids.js';
-import type { RegisterBody } from '../../../../../src/protocol/schemas/workers.js';
-import { Cluster, register } from '../../../../support/cluster/replicas.js';
-import { putToken } from '../../../../support/cluster/story.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/manager/api/access/node-owners.ts';
+import type { Replica } from '../../../../../src/manager/replica/replica.ts';
+import { ANONYMOUS, type Caller } from '../../../../../src/manager/shared/roles.ts';
+import type { Token } from '../../../../../src/model/access/credentials.ts';
+import { nodeId } from '../../../../../src/model/ids.ts';
+import type { RegisterBody } from '../../../../../src/protocol/schemas/workers.ts';
+import { Cluster, register } from '../../../../support/cluster/replicas.ts';
+import { putToken } from '../../../../support/cluster/story.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const WORKER_ID = '00000000-0000-4000-8000-000000000000';
 

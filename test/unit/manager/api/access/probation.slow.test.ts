@@ -1,8 +1,8 @@
 /** The worker of the service `shop.worker` also runs the tasks of the queue `b-mail`. */
 
-import { type Fleet, MAILERS, openFleet } from '../../../../support/probation/fleet.js';
-import { callerOf } from '../../../../support/services/service-cluster.js';
-import { slow } from '../../../../support/slow.js';
+import { type Fleet, MAILERS, openFleet } from '../../../../support/probation/fleet.ts';
+import { callerOf } from '../../../../support/services/service-cluster.ts';
+import { slow } from '../../../../support/slow.ts';
 
 const DETAILS = /job-\d|user is undefined|b-mail/;
 const READS = [

@@ -7,19 +7,19 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { join } from 'node:path';
-import { QuorateClient, Worker } from '../../../../../src/index.js';
-import { rejectPlainHttp } from '../../../../../src/manager/api/http/tls.js';
-import { WorkerRequests } from '../../../../../src/manager/api/workers/requests.js';
-import { parseManagerOptions } from '../../../../../src/manager/options.js';
-import { FORWARDED_HEADER, routes } from '../../../../../src/protocol/routes.js';
-import { bearer, nodeHeader, withSystemCa } from '../../../../../src/protocol/token.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import t from '../../../../support/exact-tap.js';
-import { startTlsCluster } from '../../../../support/manager/in-process-cluster.js';
-import { freePort } from '../../../../support/manager/process-helpers.js';
-import { startTlsProxy } from '../../../../support/manager/tls-proxy.js';
-import { waitUntil } from '../../../../support/wait.js';
+import { QuorateClient, Worker } from '../../../../../src/index.ts';
+import { rejectPlainHttp } from '../../../../../src/manager/api/http/tls.ts';
+import { WorkerRequests } from '../../../../../src/manager/api/workers/requests.ts';
+import { parseManagerOptions } from '../../../../../src/manager/options.ts';
+import { FORWARDED_HEADER, routes } from '../../../../../src/protocol/routes.ts';
+import { bearer, nodeHeader, withSystemCa } from '../../../../../src/protocol/token.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import t from '../../../../support/exact-tap.ts';
+import { startTlsCluster } from '../../../../support/manager/in-process-cluster.ts';
+import { freePort } from '../../../../support/manager/process-helpers.ts';
+import { startTlsProxy } from '../../../../support/manager/tls-proxy.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -1,15 +1,15 @@
 /** Limits on unauthenticated clients, on a manager that requires tokens. */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import type { Authorizer } from '../../../../../src/manager/api/access/authorizer.js';
-import { BodyBudget } from '../../../../../src/manager/api/http/body-budget.js';
-import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.js';
-import { ANONYMOUS } from '../../../../../src/manager/shared/roles.js';
-import { QuorateError } from '../../../../../src/protocol/errors.js';
-import { routes } from '../../../../../src/protocol/routes.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { serve } from '../../../../support/manager/http-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+import type { Authorizer } from '../../../../../src/manager/api/access/authorizer.ts';
+import { BodyBudget } from '../../../../../src/manager/api/http/body-budget.ts';
+import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
+import { ANONYMOUS } from '../../../../../src/manager/shared/roles.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
+import { routes } from '../../../../../src/protocol/routes.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { serve } from '../../../../support/manager/http-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 /** A server that accepts any token, and a function that connects to it. */
 async function serveWithTokens(t: Test, maxConnections: number) {

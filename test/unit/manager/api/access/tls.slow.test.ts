@@ -10,45 +10,45 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
-import { DashboardProxy } from '../../../../../src/cli/lib/dashboard-proxy.js';
-import { CLUSTER_NAME, isManager } from '../../../../../src/client/access/trust.js';
-import { QuorateClient } from '../../../../../src/client/index.js';
-import { createHttpTransport } from '../../../../../src/client/transport/http-call.js';
+import { DashboardProxy } from '../../../../../src/cli/lib/dashboard-proxy.ts';
+import { CLUSTER_NAME, isManager } from '../../../../../src/client/access/trust.ts';
+import { QuorateClient } from '../../../../../src/client/index.ts';
+import { createHttpTransport } from '../../../../../src/client/transport/http-call.ts';
 import {
   createInitIntent,
   prepareDirectory,
-} from '../../../../../src/manager/bootstrap/prepare.js';
+} from '../../../../../src/manager/bootstrap/prepare.ts';
 import {
   createCa,
   issueCertificate,
   keyFingerprint,
   parsePublicKey,
-} from '../../../../../src/manager/keys/certificates.js';
-import { readKeyring, writeKeyring } from '../../../../../src/manager/keys/keyring.js';
-import type { RunningManager } from '../../../../../src/manager/manager.js';
-import type { OpenOptions } from '../../../../../src/manager/open.js';
-import type { ManagerOptions } from '../../../../../src/manager/options.js';
-import type { CertificateAuthority } from '../../../../../src/model/access/credentials.js';
-import { nodeId } from '../../../../../src/model/ids.js';
-import type { CertificateSubject } from '../../../../../src/protocol/certificate-subject.js';
-import type { RequestInput } from '../../../../../src/protocol/http.js';
-import type { RouteName } from '../../../../../src/protocol/routes.js';
+} from '../../../../../src/manager/keys/certificates.ts';
+import { readKeyring, writeKeyring } from '../../../../../src/manager/keys/keyring.ts';
+import type { RunningManager } from '../../../../../src/manager/manager.ts';
+import type { OpenOptions } from '../../../../../src/manager/open.ts';
+import type { ManagerOptions } from '../../../../../src/manager/options.ts';
+import type { CertificateAuthority } from '../../../../../src/model/access/credentials.ts';
+import { nodeId } from '../../../../../src/model/ids.ts';
+import type { CertificateSubject } from '../../../../../src/protocol/certificate-subject.ts';
+import type { RequestInput } from '../../../../../src/protocol/http.ts';
+import type { RouteName } from '../../../../../src/protocol/routes.ts';
 import type {
   RequestResult,
   UnaryTransport,
   Unreachable,
-} from '../../../../../src/protocol/transport.js';
-import { type Clock, systemClock } from '../../../../../src/shared/clock.js';
-import { systemRandom } from '../../../../../src/shared/random.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { sendRequest } from '../../../../support/manager/http-helpers.js';
+} from '../../../../../src/protocol/transport.ts';
+import { type Clock, systemClock } from '../../../../../src/shared/clock.ts';
+import { systemRandom } from '../../../../../src/shared/random.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { sendRequest } from '../../../../support/manager/http-helpers.ts';
 import {
   EMPTY_INPUT,
   InProcessCluster,
   startManager,
-} from '../../../../support/manager/in-process-cluster.js';
-import { memoryLogger } from '../../../../support/manager/process-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../support/manager/in-process-cluster.ts';
+import { memoryLogger } from '../../../../support/manager/process-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

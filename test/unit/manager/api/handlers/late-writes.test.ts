@@ -5,14 +5,14 @@
 import {
   LateWrites,
   MIN_REMEMBERED_CALLS,
-} from '../../../../../src/manager/api/handlers/late-writes.js';
+} from '../../../../../src/manager/api/handlers/late-writes.ts';
 import {
   CALL_HEADER,
   parseStamp,
   TERM_HEADER,
   toStampHeaders,
-} from '../../../../../src/protocol/late-write-headers.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/protocol/late-write-headers.ts';
+import t from '../../../../support/exact-tap.ts';
 
 function createManager(role: 'leader' | 'follower' | 'candidate') {
   const leader = role === 'candidate' ? null : ({} as never);

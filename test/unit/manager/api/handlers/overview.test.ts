@@ -1,20 +1,20 @@
 /** The parts of the overview. queues/figures.test.ts has the whole list of alerts in a cluster. */
 
 import { readFileSync } from 'node:fs';
-import { getNodeLimit } from '../../../../../src/cluster/state/usage.js';
-import { computeServiceAlerts } from '../../../../../src/manager/alerts/services.js';
+import { getNodeLimit } from '../../../../../src/cluster/state/usage.ts';
+import { computeServiceAlerts } from '../../../../../src/manager/alerts/services.ts';
 import {
   computeFailureAlerts,
   computeUnschedulableAlerts,
-} from '../../../../../src/manager/alerts/tasks.js';
-import { utilizationPercent } from '../../../../../src/manager/api/handlers/overview.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import { ALERT_KINDS } from '../../../../../src/model/alert-kinds.js';
-import { bare, register, submit } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { toAlertQuery } from '../../../../support/manager/alert-query.js';
-import { plan } from '../../../../support/scheduler/plan.js';
-import { ServiceCluster } from '../../../../support/services/service-cluster.js';
+} from '../../../../../src/manager/alerts/tasks.ts';
+import { utilizationPercent } from '../../../../../src/manager/api/handlers/overview.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import { ALERT_KINDS } from '../../../../../src/model/alert-kinds.ts';
+import { bare, register, submit } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { toAlertQuery } from '../../../../support/manager/alert-query.ts';
+import { plan } from '../../../../support/scheduler/plan.ts';
+import { ServiceCluster } from '../../../../support/services/service-cluster.ts';
 
 t.test('the documentation lists every code of an alert with its level', async (t) => {
   const rows = readFileSync('docs/operations/alerts.md', 'utf8').matchAll(

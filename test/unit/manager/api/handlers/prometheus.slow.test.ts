@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../../support/manager/in-process-cluster.js';
-import { freePort } from '../../../../support/manager/process-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../../support/manager/in-process-cluster.ts';
+import { freePort } from '../../../../support/manager/process-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

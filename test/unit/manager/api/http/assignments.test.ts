@@ -1,20 +1,20 @@
 /** The stream of assignments over HTTP, from the real server with a fake handler. */
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { createHttpTransport } from '../../../../../src/client/transport/http-call.js';
-import type { CallContext } from '../../../../../src/manager/api/api.js';
-import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.js';
-import { QuorateError } from '../../../../../src/protocol/errors.js';
-import type { AssignmentUpdate } from '../../../../../src/protocol/schemas/workers.js';
-import t from '../../../../support/exact-tap.js';
+import { createHttpTransport } from '../../../../../src/client/transport/http-call.ts';
+import type { CallContext } from '../../../../../src/manager/api/api.ts';
+import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
+import type { AssignmentUpdate } from '../../../../../src/protocol/schemas/workers.ts';
+import t from '../../../../support/exact-tap.ts';
 import {
   heartbeat,
   isProblem,
   pushed,
   sendRequest,
   serve,
-} from '../../../../support/manager/http-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../support/manager/http-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -2,13 +2,13 @@
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { connect } from 'node:tls';
-import { createCa } from '../../../../../src/manager/keys/certificates.js';
-import type { Keyring } from '../../../../../src/manager/keys/keyring.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { systemRandom } from '../../../../../src/shared/random.js';
-import t from '../../../../support/exact-tap.js';
-import { serve, TASK } from '../../../../support/manager/http-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+import { createCa } from '../../../../../src/manager/keys/certificates.ts';
+import type { Keyring } from '../../../../../src/manager/keys/keyring.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { systemRandom } from '../../../../../src/shared/random.ts';
+import t from '../../../../support/exact-tap.ts';
+import { serve, TASK } from '../../../../support/manager/http-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.test('a body in several TLS records is read after a large response', async (t) => {
   const ca = createCa(systemRandom, 'cluster', systemClock.wallMs(), null);

@@ -4,16 +4,16 @@
  * `serve` starts a server with fake handlers, which record their `calls`. `isProblem` asserts that
  * a response is an error (application/problem+json) with the given code and detail.
  */
-import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.js';
+import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
 import {
   API_ERRORS,
   type ErrorCode,
   errorToProblem,
   type Problem,
   QuorateError,
-} from '../../../../../src/protocol/errors.js';
-import t from '../../../../support/exact-tap.js';
-import { isProblem, sendRequest, serve, TASK } from '../../../../support/manager/http-helpers.js';
+} from '../../../../../src/protocol/errors.ts';
+import t from '../../../../support/exact-tap.ts';
+import { isProblem, sendRequest, serve, TASK } from '../../../../support/manager/http-helpers.ts';
 
 t.setTimeout(300_000);
 

@@ -1,14 +1,14 @@
 /** A manager's event stream, as HTTP clients see it. */
 import { get, type IncomingMessage } from 'node:http';
-import { QuorateClient } from '../../../../../src/client/index.js';
-import type { Problem } from '../../../../../src/protocol/errors.js';
-import type { EventLine, EventView } from '../../../../../src/protocol/events.js';
-import t from '../../../../support/exact-tap.js';
-import { sendRequest, serve } from '../../../../support/manager/http-helpers.js';
-import { InProcessCluster, tasks } from '../../../../support/manager/in-process-cluster.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
-import { containing } from '../../../../support/pattern.js';
-import { waitUntil } from '../../../../support/wait.js';
+import { QuorateClient } from '../../../../../src/client/index.ts';
+import type { Problem } from '../../../../../src/protocol/errors.ts';
+import type { EventLine, EventView } from '../../../../../src/protocol/events.ts';
+import t from '../../../../support/exact-tap.ts';
+import { sendRequest, serve } from '../../../../support/manager/http-helpers.ts';
+import { InProcessCluster, tasks } from '../../../../support/manager/in-process-cluster.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
+import { containing } from '../../../../support/pattern.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events';
 import type { FastifyReply } from 'fastify';
-import { LargeLogPages, MAX_LARGE_PAGES } from '../../../../../src/manager/api/http/log-pages.js';
-import { LOG_BYTES_HEADER, MAX_PAGE_BYTES } from '../../../../../src/protocol/log-frames.js';
-import t from '../../../../support/exact-tap.js';
+import { LargeLogPages, MAX_LARGE_PAGES } from '../../../../../src/manager/api/http/log-pages.ts';
+import { LOG_BYTES_HEADER, MAX_PAGE_BYTES } from '../../../../../src/protocol/log-frames.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const MAX_BODY_BYTES = 32 << 20;
 

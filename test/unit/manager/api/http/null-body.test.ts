@@ -1,6 +1,6 @@
-import { routes } from '../../../../../src/protocol/routes.js';
-import t from '../../../../support/exact-tap.js';
-import { InProcessCluster, tasks } from '../../../../support/manager/in-process-cluster.js';
+import { routes } from '../../../../../src/protocol/routes.ts';
+import t from '../../../../support/exact-tap.ts';
+import { InProcessCluster, tasks } from '../../../../support/manager/in-process-cluster.ts';
 
 t.test('every route refuses the body null', async (t) => {
   const cluster = await InProcessCluster.open(t, 1);

@@ -5,10 +5,10 @@ import { connect } from 'node:net';
 import {
   BodyBudget,
   MAX_FULL_SIZE_BODIES,
-} from '../../../../../src/manager/api/http/body-budget.js';
-import t from '../../../../support/exact-tap.js';
-import { serve } from '../../../../support/manager/http-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../../src/manager/api/http/body-budget.ts';
+import t from '../../../../support/exact-tap.ts';
+import { serve } from '../../../../support/manager/http-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.test('a caller who hangs up frees what its pipelined requests have held', async (t) => {
   const bodies = new BodyBudget(100_000);

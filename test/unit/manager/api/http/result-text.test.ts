@@ -1,8 +1,8 @@
 /** Submit answers have a hand-written serializer, which must match JSON.stringify. */
 
-import { serializeResponse } from '../../../../../src/manager/api/http/result-text.js';
-import type { SubmitResult } from '../../../../../src/protocol/schemas/tasks.js';
-import t from '../../../../support/exact-tap.js';
+import { serializeResponse } from '../../../../../src/manager/api/http/result-text.ts';
+import type { SubmitResult } from '../../../../../src/protocol/schemas/tasks.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const createResult = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
   id,

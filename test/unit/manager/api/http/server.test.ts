@@ -7,16 +7,16 @@
  */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import { createHttpTransport } from '../../../../../src/client/transport/http-call.js';
-import { MAX_FULL_SIZE_BODIES } from '../../../../../src/manager/api/http/body-budget.js';
-import { HostCheck } from '../../../../../src/manager/api/http/host-check.js';
-import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.js';
-import { QuorateError } from '../../../../../src/protocol/errors.js';
-import type { Route } from '../../../../../src/protocol/routes/route.js';
-import { type RouteName, routes } from '../../../../../src/protocol/routes.js';
-import type { AssignmentUpdate } from '../../../../../src/protocol/schemas/workers.js';
-import t from '../../../../support/exact-tap.js';
-import { directoryOf, founded } from '../../../../support/manager/bootstrapped.js';
+import { createHttpTransport } from '../../../../../src/client/transport/http-call.ts';
+import { MAX_FULL_SIZE_BODIES } from '../../../../../src/manager/api/http/body-budget.ts';
+import { HostCheck } from '../../../../../src/manager/api/http/host-check.ts';
+import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
+import type { Route } from '../../../../../src/protocol/routes/route.ts';
+import { type RouteName, routes } from '../../../../../src/protocol/routes.ts';
+import type { AssignmentUpdate } from '../../../../../src/protocol/schemas/workers.ts';
+import t from '../../../../support/exact-tap.ts';
+import { directoryOf, founded } from '../../../../support/manager/bootstrapped.ts';
 import {
   isProblem,
   pushed,
@@ -24,9 +24,9 @@ import {
   serve,
   TASK,
   taken,
-} from '../../../../support/manager/http-helpers.js';
-import { containing } from '../../../../support/pattern.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../support/manager/http-helpers.ts';
+import { containing } from '../../../../support/pattern.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

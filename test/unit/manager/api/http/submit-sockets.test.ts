@@ -3,26 +3,26 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { WebSocket } from 'ws';
-import { MIN_OFFERS, SubmitTransport } from '../../../../../src/client/transport/submit-socket.js';
-import type { Admission } from '../../../../../src/manager/api/access/authorizer.js';
-import type { CallContext } from '../../../../../src/manager/api/api.js';
-import type { HttpOptions } from '../../../../../src/manager/api/http/server.js';
-import { acceptWorkerConnections } from '../../../../../src/manager/api/workers/websocket.js';
-import { MAX_DELAY_MS, type Patience } from '../../../../../src/manager/overload/work-lane.js';
-import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.js';
-import { QuorateError } from '../../../../../src/protocol/errors.js';
-import { PAYLOADS_HEADER } from '../../../../../src/protocol/routes.js';
+import { MIN_OFFERS, SubmitTransport } from '../../../../../src/client/transport/submit-socket.ts';
+import type { Admission } from '../../../../../src/manager/api/access/authorizer.ts';
+import type { CallContext } from '../../../../../src/manager/api/api.ts';
+import type { HttpOptions } from '../../../../../src/manager/api/http/server.ts';
+import { acceptWorkerConnections } from '../../../../../src/manager/api/workers/websocket.ts';
+import { MAX_DELAY_MS, type Patience } from '../../../../../src/manager/overload/work-lane.ts';
+import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
+import { PAYLOADS_HEADER } from '../../../../../src/protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
   OFFER_HEADER,
   SUBMIT_SOCKET_PATH,
-} from '../../../../../src/protocol/submit-socket.js';
-import type { RequestOptions } from '../../../../../src/protocol/transport.js';
-import { type Clock, systemClock } from '../../../../../src/shared/clock.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { sendRequest, serve, TASK, taken } from '../../../../support/manager/http-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../../src/protocol/submit-socket.ts';
+import type { RequestOptions } from '../../../../../src/protocol/transport.ts';
+import { type Clock, systemClock } from '../../../../../src/shared/clock.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { sendRequest, serve, TASK, taken } from '../../../../support/manager/http-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 const TOKEN = 'secret';
 const AUTHORIZATION = `Bearer ${TOKEN}`;

@@ -2,13 +2,13 @@
 
 import * as fc from 'fast-check';
 import { Type } from 'typebox';
-import { scanJson } from '../../../../../src/manager/api/http/parse-budget.js';
-import { compileValidator, queryCoercion } from '../../../../../src/manager/api/http/validate.js';
-import { formatFieldProblem } from '../../../../../src/protocol/errors.js';
-import { contracts } from '../../../../../src/protocol/http.js';
-import { ReportsBodySchema } from '../../../../../src/protocol/schemas/workers.js';
-import t from '../../../../support/exact-tap.js';
-import { TASK } from '../../../../support/manager/http-helpers.js';
+import { scanJson } from '../../../../../src/manager/api/http/parse-budget.ts';
+import { compileValidator, queryCoercion } from '../../../../../src/manager/api/http/validate.ts';
+import { formatFieldProblem } from '../../../../../src/protocol/errors.ts';
+import { contracts } from '../../../../../src/protocol/http.ts';
+import { ReportsBodySchema } from '../../../../../src/protocol/schemas/workers.ts';
+import t from '../../../../support/exact-tap.ts';
+import { TASK } from '../../../../support/manager/http-helpers.ts';
 
 const BAD_ID =
   'body.id: expected a name of up to 128 characters (A-Z a-z 0-9 . _ : -) that begins with a letter or digit';

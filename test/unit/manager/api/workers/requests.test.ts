@@ -1,10 +1,10 @@
 /** Large pages of logs on the connection of a worker. */
-import { WorkerRequests } from '../../../../../src/manager/api/workers/requests.js';
-import { MAX_FRAME_BYTES, MAX_PAGE_BYTES } from '../../../../../src/protocol/log-frames.js';
-import type { LogRequest } from '../../../../../src/protocol/schemas/logs.js';
-import { encodeFrame } from '../../../../../src/shared/log-frames.js';
-import t from '../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
+import { WorkerRequests } from '../../../../../src/manager/api/workers/requests.ts';
+import { MAX_FRAME_BYTES, MAX_PAGE_BYTES } from '../../../../../src/protocol/log-frames.ts';
+import type { LogRequest } from '../../../../../src/protocol/schemas/logs.ts';
+import { encodeFrame } from '../../../../../src/shared/log-frames.ts';
+import t from '../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
 
 const BYTES = Buffer.from([0xff, 0x0a, 0x00]);
 const LOG = { from: 1, to: 4, output: '', outputSegments: [], outputBase64: null, finished: false };

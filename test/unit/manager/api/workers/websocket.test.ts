@@ -2,20 +2,20 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { WebSocket } from 'ws';
-import type { ApiHandlers } from '../../../../../src/manager/api/api.js';
-import { HostCheck } from '../../../../../src/manager/api/http/host-check.js';
-import { WorkerGateway } from '../../../../../src/manager/api/workers/gateway.js';
-import { WorkerRequests } from '../../../../../src/manager/api/workers/requests.js';
-import { acceptWorkerConnections } from '../../../../../src/manager/api/workers/websocket.js';
-import { WorkQueue } from '../../../../../src/manager/overload/work-queue.js';
-import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { WorkerKeys } from '../../../../../src/worker/connection/keys.js';
-import { createDialer } from '../../../../../src/worker/connection/websocket.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { directoryOf, founded } from '../../../../support/manager/bootstrapped.js';
-import { serve } from '../../../../support/manager/http-helpers.js';
-import { waitUntil } from '../../../../support/wait.js';
+import type { ApiHandlers } from '../../../../../src/manager/api/api.ts';
+import { HostCheck } from '../../../../../src/manager/api/http/host-check.ts';
+import { WorkerGateway } from '../../../../../src/manager/api/workers/gateway.ts';
+import { WorkerRequests } from '../../../../../src/manager/api/workers/requests.ts';
+import { acceptWorkerConnections } from '../../../../../src/manager/api/workers/websocket.ts';
+import { WorkQueue } from '../../../../../src/manager/overload/work-queue.ts';
+import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { WorkerKeys } from '../../../../../src/worker/connection/keys.ts';
+import { createDialer } from '../../../../../src/worker/connection/websocket.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { directoryOf, founded } from '../../../../support/manager/bootstrapped.ts';
+import { serve } from '../../../../support/manager/http-helpers.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 /** Starts the real server with fake handlers. By default these return `{ answerOf: ROUTE }`. */
 async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> = {}) {

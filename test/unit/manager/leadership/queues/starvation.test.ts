@@ -1,9 +1,9 @@
 /** A queue whose tasks find no room names the queue that holds the slots, and advises a limit. */
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.js';
-import { createTestCluster } from '../../../../../src/testing/index.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../../support/manager/virtual-cluster.js';
-import { containing } from '../../../../support/pattern.js';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import { createTestCluster } from '../../../../../src/testing/index.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
+import { containing } from '../../../../support/pattern.ts';
 
 /** Starts a worker with eight slots. An export takes ten minutes, and a mail takes a second. */
 async function start(t: Test) {

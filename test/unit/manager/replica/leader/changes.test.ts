@@ -1,13 +1,13 @@
 /** Each change of leader is counted and logged with its reason. Uses virtual time. */
-import { serverId } from '../../../../../raft/ids.js';
-import { RecentDurations } from '../../../../../src/manager/replica/recent-durations.js';
-import t from '../../../../support/exact-tap.js';
+import { serverId } from '../../../../../raft/ids.ts';
+import { RecentDurations } from '../../../../../src/manager/replica/recent-durations.ts';
+import t from '../../../../support/exact-tap.ts';
 import {
   VirtualCluster,
   type VirtualClusterOptions,
   type VirtualManager,
-} from '../../../../support/manager/virtual-cluster.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
+} from '../../../../support/manager/virtual-cluster.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
 
 const CAMPAIGNS = 'this manager campaigns to become the leader';
 const STEPS_DOWN = 'this manager is no longer the leader';

@@ -7,27 +7,27 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { SnapshotMeta } from '../../../../../raft/entry.js';
+import type { SnapshotMeta } from '../../../../../raft/entry.ts';
 import {
   type LogIndex,
   type ServerId,
   serverId,
   type Term,
   term,
-} from '../../../../../raft/ids.js';
-import type { InstallSnapshot } from '../../../../../raft/message.js';
-import { DEFAULT_PEER_LIMITS } from '../../../../../src/manager/peers/peer-context.js';
-import { createTcpTransport } from '../../../../../src/manager/peers/peers.js';
-import type { IncomingChunks, PeerTransport } from '../../../../../src/manager/peers/transport.js';
-import type { SnapshotHost } from '../../../../../src/manager/replica/snapshots/host.js';
-import { SnapshotReceiver } from '../../../../../src/manager/replica/snapshots/receiver.js';
-import { SnapshotSender } from '../../../../../src/manager/replica/snapshots/sender.js';
-import type { Logger } from '../../../../../src/shared/logger.js';
-import { openLevelStorage } from '../../../../../storage/level-storage.js';
-import { type SnapshotReader, type Storage, StorageError } from '../../../../../storage/storage.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { directoryOf, founded } from '../../../../support/manager/bootstrapped.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
+} from '../../../../../raft/ids.ts';
+import type { InstallSnapshot } from '../../../../../raft/message.ts';
+import { DEFAULT_PEER_LIMITS } from '../../../../../src/manager/peers/peer-context.ts';
+import { createTcpTransport } from '../../../../../src/manager/peers/peers.ts';
+import type { IncomingChunks, PeerTransport } from '../../../../../src/manager/peers/transport.ts';
+import type { SnapshotHost } from '../../../../../src/manager/replica/snapshots/host.ts';
+import { SnapshotReceiver } from '../../../../../src/manager/replica/snapshots/receiver.ts';
+import { SnapshotSender } from '../../../../../src/manager/replica/snapshots/sender.ts';
+import type { Logger } from '../../../../../src/shared/logger.ts';
+import { openLevelStorage } from '../../../../../storage/level-storage.ts';
+import { type SnapshotReader, type Storage, StorageError } from '../../../../../storage/storage.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { directoryOf, founded } from '../../../../support/manager/bootstrapped.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
 import {
   batch,
   hard,
@@ -36,7 +36,7 @@ import {
   put,
   run,
   state,
-} from '../../../../support/storage/builders.js';
+} from '../../../../support/storage/builders.ts';
 
 t.setTimeout(120_000);
 

@@ -6,9 +6,9 @@
  * `isFailing` takes the number of retrying tasks, the time, and a reader of the recent figures. An
  * incident counts once it has ten failures and has lasted 30 s.
  */
-import { FailureTrend } from '../../../../../src/manager/shared/queues/failure-trend.js';
-import type { Figures } from '../../../../../src/manager/shared/queues/figures.js';
-import t from '../../../../support/exact-tap.js';
+import { FailureTrend } from '../../../../../src/manager/shared/queues/failure-trend.ts';
+import type { Figures } from '../../../../../src/manager/shared/queues/figures.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const nearlyAllFail = () => ({ failedAttempts: 30, succeededAttempts: 1 }) as Figures;
 const repeat = (count: number, act: (index: number) => void): void => {

@@ -5,14 +5,14 @@
  * queue is *late* once its tasks have waited, or are expected to wait, for over 30 s.
  */
 
-import { computeWorkflowAlerts } from '../../../../../src/manager/alerts/workflows.js';
-import { EVERYTHING } from '../../../../../src/model/access/scope.js';
-import { taskId } from '../../../../../src/model/ids.js';
-import type { QueueOptions } from '../../../../../src/protocol/schemas/queues.js';
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.js';
-import t from '../../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../../support/manager/virtual-cluster.js';
-import { slow } from '../../../../support/slow.js';
+import { computeWorkflowAlerts } from '../../../../../src/manager/alerts/workflows.ts';
+import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
+import { taskId } from '../../../../../src/model/ids.ts';
+import type { QueueOptions } from '../../../../../src/protocol/schemas/queues.ts';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import t from '../../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
+import { slow } from '../../../../support/slow.ts';
 
 const ANN = { caller: { name: 'ann', role: 'admin' } } as never;
 /** The context of a caller whose token is limited to these queues. */

@@ -6,20 +6,20 @@
  * `job` count.
  */
 
-import type { ClusterEvent, ClusterState } from '../../../../../src/cluster/state/state.js';
+import type { ClusterEvent, ClusterState } from '../../../../../src/cluster/state/state.ts';
 import {
   QUEUES_PER_INTERVAL,
   QueueRecorder,
   RANGES,
-} from '../../../../../src/manager/shared/queues/recorder.js';
-import { toScope } from '../../../../../src/model/access/scope.js';
-import type { ClockSegment } from '../../../../../src/model/dates.js';
-import { MAX_QUEUES } from '../../../../../src/model/queue.js';
+} from '../../../../../src/manager/shared/queues/recorder.ts';
+import { toScope } from '../../../../../src/model/access/scope.ts';
+import type { ClockSegment } from '../../../../../src/model/dates.ts';
+import { MAX_QUEUES } from '../../../../../src/model/queue.ts';
 import {
   THROUGHPUT_RANGES,
   type ThroughputRange,
-} from '../../../../../src/protocol/schemas/overview.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/protocol/schemas/overview.ts';
+import t from '../../../../support/exact-tap.ts';
 
 const DAY_MS = 86_400_000;
 const START = 100 * DAY_MS;

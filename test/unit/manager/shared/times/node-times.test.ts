@@ -1,9 +1,9 @@
 /** Which nodes count as slow. Uses virtual time. */
 
-import { MAX_PAIRS, NodeTimes } from '../../../../../src/manager/shared/times/node-times.js';
-import { nodeId, taskId } from '../../../../../src/model/ids.js';
-import t from '../../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../../support/manager/virtual-cluster.js';
+import { MAX_PAIRS, NodeTimes } from '../../../../../src/manager/shared/times/node-times.ts';
+import { nodeId, taskId } from '../../../../../src/model/ids.ts';
+import t from '../../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
 
 type RunTimes = { readonly [node: string]: readonly number[] };
 

@@ -1,16 +1,16 @@
 /** The percentiles of waits and run times, and the slowest tasks of a queue. Uses virtual time. */
 
-import { decodeBatch, encodeBatch } from '../../../../../src/cluster/commands/command-batch.js';
-import { LeaderCounts } from '../../../../../src/manager/leadership/leader-counts.js';
-import { Distribution } from '../../../../../src/manager/shared/times/distribution.js';
+import { decodeBatch, encodeBatch } from '../../../../../src/cluster/commands/command-batch.ts';
+import { LeaderCounts } from '../../../../../src/manager/leadership/leader-counts.ts';
+import { Distribution } from '../../../../../src/manager/shared/times/distribution.ts';
 import {
   MAX_TIMED_QUEUES,
   QueueTimes,
-} from '../../../../../src/manager/shared/times/queue-times.js';
-import { nodeId, session, taskId } from '../../../../../src/model/ids.js';
-import { item } from '../../../../support/cluster/replicas.js';
-import t from '../../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../../support/manager/virtual-cluster.js';
+} from '../../../../../src/manager/shared/times/queue-times.ts';
+import { nodeId, session, taskId } from '../../../../../src/model/ids.ts';
+import { item } from '../../../../support/cluster/replicas.ts';
+import t from '../../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
 
 const MINUTE_MS = 60_000;
 

@@ -8,29 +8,29 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { inspect } from 'node:util';
-import type { ContainerRun } from '../../../../../src/model/task.js';
-import { validateImageName } from '../../../../../src/protocol/image-name.js';
-import { type Logger, silentLogger } from '../../../../../src/shared/logger.js';
-import { InstanceHint } from '../../../../../src/worker/executors/docker/adoption-marker.js';
-import { DockerClient } from '../../../../../src/worker/executors/docker/client.js';
+import type { ContainerRun } from '../../../../../src/model/task.ts';
+import { validateImageName } from '../../../../../src/protocol/image-name.ts';
+import { type Logger, silentLogger } from '../../../../../src/shared/logger.ts';
+import { InstanceHint } from '../../../../../src/worker/executors/docker/adoption-marker.ts';
+import { DockerClient } from '../../../../../src/worker/executors/docker/client.ts';
 import {
   findDockerSocket,
   parseDockerHost,
-} from '../../../../../src/worker/executors/docker/docker-config.js';
-import { ContainerExecutor } from '../../../../../src/worker/executors/docker/executor.js';
-import { findDigest } from '../../../../../src/worker/executors/docker/images/image.js';
-import { findRegistryLogin } from '../../../../../src/worker/executors/docker/images/registry-login.js';
-import { readFrames } from '../../../../../src/worker/executors/docker/logs/frames.js';
-import { ContainerOutput } from '../../../../../src/worker/executors/docker/logs/output.js';
+} from '../../../../../src/worker/executors/docker/docker-config.ts';
+import { ContainerExecutor } from '../../../../../src/worker/executors/docker/executor.ts';
+import { findDigest } from '../../../../../src/worker/executors/docker/images/image.ts';
+import { findRegistryLogin } from '../../../../../src/worker/executors/docker/images/registry-login.ts';
+import { readFrames } from '../../../../../src/worker/executors/docker/logs/frames.ts';
+import { ContainerOutput } from '../../../../../src/worker/executors/docker/logs/output.ts';
 import {
   ALLOW_ALL,
   applyPolicy,
   type ContainerPolicy,
-} from '../../../../../src/worker/executors/docker/policy.js';
-import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
-import t from '../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../support/manual-clock.js';
-import { waitUntil } from '../../../../support/wait.js';
+} from '../../../../../src/worker/executors/docker/policy.ts';
+import { AttemptOutput } from '../../../../../src/worker/executors/output.ts';
+import t from '../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../support/manual-clock.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 
 t.test('image names are parsed as registries expect', async (t) => {
   const digest = `sha256:${'ab'.repeat(32)}`;

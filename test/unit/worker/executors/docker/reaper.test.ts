@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../../../../support/exact-tap.js';
+import t from '../../../../support/exact-tap.ts';
 
 const MODULE = new URL('../../../../../src/worker/executors/docker/reaper.js', import.meta.url);
 

@@ -3,12 +3,12 @@
  * which have ended, and stays until it is killed.
  */
 
-import { RUN_OPTIONS } from '../../../../../src/model/task.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
-import type { Isolation } from '../../../../../src/worker/executors/exec/launcher.js';
-import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
+import { RUN_OPTIONS } from '../../../../../src/model/task.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.ts';
+import type { Isolation } from '../../../../../src/worker/executors/exec/launcher.ts';
+import { AttemptOutput } from '../../../../../src/worker/executors/output.ts';
 
 const [isolation, ...scripts] = process.argv.slice(2) as [Isolation, ...string[]];
 const executor = new ExecExecutor({

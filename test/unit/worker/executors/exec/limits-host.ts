@@ -4,12 +4,12 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { RUN_OPTIONS } from '../../../../../src/model/task.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
-import { CgroupLimits } from '../../../../../src/worker/executors/exec/limits.js';
-import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
+import { RUN_OPTIONS } from '../../../../../src/model/task.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.ts';
+import { CgroupLimits } from '../../../../../src/worker/executors/exec/limits.ts';
+import { AttemptOutput } from '../../../../../src/worker/executors/output.ts';
 
 const [memory, cpu] = process.argv
   .slice(2)

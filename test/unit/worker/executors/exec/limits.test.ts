@@ -11,22 +11,22 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { RUN_OPTIONS } from '../../../../../src/model/task.js';
-import { systemClock } from '../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.js';
-import { CgroupLimits } from '../../../../../src/worker/executors/exec/limits.js';
-import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
+import { RUN_OPTIONS } from '../../../../../src/model/task.ts';
+import { systemClock } from '../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import { ExecExecutor } from '../../../../../src/worker/executors/exec/exec.ts';
+import { CgroupLimits } from '../../../../../src/worker/executors/exec/limits.ts';
+import { AttemptOutput } from '../../../../../src/worker/executors/output.ts';
 import {
   findOwnCgroup,
   parseCgroupPath,
   readEffectiveLimit,
-} from '../../../../../src/worker/resources/cgroups.js';
-import t from '../../../../support/exact-tap.js';
-import { packageRoot } from '../../../../support/package-root.js';
-import { slow } from '../../../../support/slow.js';
-import { waitUntil } from '../../../../support/wait.js';
-import { folder, isRunning } from '../../../../support/worker/programs.js';
+} from '../../../../../src/worker/resources/cgroups.ts';
+import t from '../../../../support/exact-tap.ts';
+import { packageRoot } from '../../../../support/package-root.ts';
+import { slow } from '../../../../support/slow.ts';
+import { waitUntil } from '../../../../support/wait.ts';
+import { folder, isRunning } from '../../../../support/worker/programs.ts';
 
 t.test('the worker finds its own control group', async (t) => {
   /** Builds /proc/self/mountinfo. The second argument of `parseCgroupPath` is /proc/self/cgroup. */

@@ -15,17 +15,17 @@ import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import type { Isolation } from '../../../../../src/worker/executors/exec/launcher.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { containing } from '../../../../support/pattern.js';
-import { waitUntil } from '../../../../support/wait.js';
+import type { Isolation } from '../../../../../src/worker/executors/exec/launcher.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { containing } from '../../../../support/pattern.ts';
+import { waitUntil } from '../../../../support/wait.ts';
 import {
   folder,
   launcher,
   processes,
   uniqueSleep,
   written,
-} from '../../../../support/worker/programs.js';
+} from '../../../../support/worker/programs.ts';
 
 t.setTimeout(300_000);
 

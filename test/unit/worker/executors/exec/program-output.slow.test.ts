@@ -8,8 +8,8 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../../../support/exact-tap.js';
-import { folder, launcher, written } from '../../../../support/worker/programs.js';
+import t from '../../../../support/exact-tap.ts';
+import { folder, launcher, written } from '../../../../support/worker/programs.ts';
 
 t.setTimeout(300_000);
 

@@ -5,8 +5,8 @@
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, openSync } from 'node:fs';
-import type { Logger } from '../../../../../src/shared/logger.js';
-import { ProcessReaper } from '../../../../../src/worker/executors/exec/reaper.js';
+import type { Logger } from '../../../../../src/shared/logger.ts';
+import { ProcessReaper } from '../../../../../src/worker/executors/exec/reaper.ts';
 
 const warned: string[] = [];
 const logger: Logger = {

@@ -3,12 +3,12 @@
 import { spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import { ProcessReaper } from '../../../../../src/worker/executors/exec/reaper.js';
-import t from '../../../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../../../support/linux.js';
-import { waitUntil } from '../../../../support/wait.js';
-import { folder, isRunning } from '../../../../support/worker/programs.js';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import { ProcessReaper } from '../../../../../src/worker/executors/exec/reaper.ts';
+import t from '../../../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../../../support/linux.ts';
+import { waitUntil } from '../../../../support/wait.ts';
+import { folder, isRunning } from '../../../../support/worker/programs.ts';
 
 t.setTimeout(300_000);
 

@@ -1,9 +1,9 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../../../support/exact-tap.js';
-import { waitUntil } from '../../../../support/wait.js';
-import { folder, launcher } from '../../../../support/worker/programs.js';
+import t from '../../../../support/exact-tap.ts';
+import { waitUntil } from '../../../../support/wait.ts';
+import { folder, launcher } from '../../../../support/worker/programs.ts';
 
 const canMount = spawnSync('unshare', ['--mount', 'true']).status === 0;
 

@@ -13,12 +13,12 @@ import { text } from 'node:stream/consumers';
 import {
   ISOLATION_MODES,
   type Isolation,
-} from '../../../../../src/worker/executors/exec/launcher.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../../../support/linux.js';
-import { findPython } from '../../../../support/python.js';
-import { waitUntil } from '../../../../support/wait.js';
-import { folder, launcher, written } from '../../../../support/worker/programs.js';
+} from '../../../../../src/worker/executors/exec/launcher.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../../../support/linux.ts';
+import { findPython } from '../../../../support/python.ts';
+import { waitUntil } from '../../../../support/wait.ts';
+import { folder, launcher, written } from '../../../../support/worker/programs.ts';
 
 t.setTimeout(0);
 const STOP_SCOPE = new URL(

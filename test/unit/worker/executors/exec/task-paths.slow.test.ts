@@ -12,10 +12,10 @@ import { text } from 'node:stream/consumers';
 import {
   ISOLATION_MODES,
   type Isolation,
-} from '../../../../../src/worker/executors/exec/launcher.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { folder } from '../../../../support/worker/programs.js';
-import type { HostedRun } from './run-host.js';
+} from '../../../../../src/worker/executors/exec/launcher.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { folder } from '../../../../support/worker/programs.ts';
+import type { HostedRun } from './run-host.ts';
 
 t.setTimeout(300_000);
 

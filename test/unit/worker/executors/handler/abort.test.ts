@@ -1,6 +1,6 @@
 /** Whether a handler has noticed its signal. The releases of Node.js differ in derived signals. */
-import { abortAndWatch } from '../../../../../src/worker/executors/handler/abort.js';
-import t from '../../../../support/exact-tap.js';
+import { abortAndWatch } from '../../../../../src/worker/executors/handler/abort.ts';
+import t from '../../../../support/exact-tap.ts';
 
 /** `use` gets the signal before the abort, and returns what the code does after the abort. */
 function isNoticed(use: (signal: AbortSignal) => (() => unknown) | undefined): boolean {

@@ -1,13 +1,13 @@
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { InvalidInputError } from '../../../../../src/protocol/handlers.js';
-import { errorToOutcome, PostponeError } from '../../../../../src/worker/executors/errors.js';
+import { InvalidInputError } from '../../../../../src/protocol/handlers.ts';
+import { errorToOutcome, PostponeError } from '../../../../../src/worker/executors/errors.ts';
 import {
   describeHandlers,
   fingerprint,
-} from '../../../../../src/worker/executors/handler/describe.js';
-import t from '../../../../support/exact-tap.js';
+} from '../../../../../src/worker/executors/handler/describe.ts';
+import t from '../../../../support/exact-tap.ts';
 
 t.test('schemas that accept different inputs have different fingerprints', async (t) => {
   const schemas = [

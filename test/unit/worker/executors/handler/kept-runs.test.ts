@@ -7,17 +7,17 @@ import { addAbortSignal, PassThrough } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { withMiddleware } from '../../../../../src/index.js';
-import type { Handler, HandlerContext, StepContext } from '../../../../../src/protocol/handlers.js';
+import { withMiddleware } from '../../../../../src/index.ts';
+import type { Handler, HandlerContext, StepContext } from '../../../../../src/protocol/handlers.ts';
 import {
   type CodeOwner,
   getCurrentOwner,
-} from '../../../../../src/worker/executors/handler/current-attempt.js';
-import { KeptRuns } from '../../../../../src/worker/executors/handler/kept-runs.js';
-import { toEntry } from '../../../../../src/worker/executors/handler/steps/calls.js';
-import t from '../../../../support/exact-tap.js';
-import { waitFor } from '../../../../support/wait.js';
-import { fill, TaskDriver } from '../../../../support/worker/kept-runs.js';
+} from '../../../../../src/worker/executors/handler/current-attempt.ts';
+import { KeptRuns } from '../../../../../src/worker/executors/handler/kept-runs.ts';
+import { toEntry } from '../../../../../src/worker/executors/handler/steps/calls.ts';
+import t from '../../../../support/exact-tap.ts';
+import { waitFor } from '../../../../support/wait.ts';
+import { fill, TaskDriver } from '../../../../support/worker/kept-runs.ts';
 
 type Part = (context: HandlerContext) => unknown;
 

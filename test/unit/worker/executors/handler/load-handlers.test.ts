@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { loadHandlers } from '../../../../../src/worker/executors/handler/load-handlers.js';
-import t from '../../../../support/exact-tap.js';
-import { containing } from '../../../../support/pattern.js';
+import { loadHandlers } from '../../../../../src/worker/executors/handler/load-handlers.ts';
+import t from '../../../../support/exact-tap.ts';
+import { containing } from '../../../../support/pattern.ts';
 
 t.test('the error for a handler file that cannot be loaded says how to fix it', async (t) => {
   // Outside this package, where the package name does not resolve.

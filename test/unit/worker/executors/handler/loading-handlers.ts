@@ -2,7 +2,7 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
-import { defineHandlers } from '../../../../../src/worker/index.js';
+import { defineHandlers } from '../../../../../src/worker/index.ts';
 
 const file = new URL(import.meta.url).searchParams.get('file') as string;
 const read = (): string => (existsSync(file) ? readFileSync(file, 'utf8') : '');

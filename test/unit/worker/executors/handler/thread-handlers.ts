@@ -1,5 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises';
-import { defineHandlers, RetryAfterError } from '../../../../../src/worker/index.js';
+import { defineHandlers, RetryAfterError } from '../../../../../src/worker/index.ts';
 
 /** The module that threads.slow.test.ts runs in threads. */
 export default defineHandlers({

@@ -9,10 +9,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { settle } from '../../../../support/manual-clock.js';
-import { waitFor } from '../../../../support/wait.js';
-import { handler, setUp } from '../../../../support/worker/helpers.js';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { settle } from '../../../../support/manual-clock.ts';
+import { waitFor } from '../../../../support/wait.ts';
+import { handler, setUp } from '../../../../support/worker/helpers.ts';
 
 t.setTimeout(300_000);
 const NO_TIMEOUT = 0;

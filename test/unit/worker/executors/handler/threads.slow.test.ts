@@ -7,23 +7,23 @@
  * in milliseconds.
  */
 
-import { formatErrorChain } from '../../../../../src/model/tasks/error-text.js';
-import type { EncodedPayload } from '../../../../../src/model/tasks/payload.js';
-import type { Assignment } from '../../../../../src/protocol/schemas/workers.js';
-import { type Clock, systemClock } from '../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../src/shared/logger.js';
-import { decodeValue, encodeValue } from '../../../../../src/shared/payload.js';
+import { formatErrorChain } from '../../../../../src/model/tasks/error-text.ts';
+import type { EncodedPayload } from '../../../../../src/model/tasks/payload.ts';
+import type { Assignment } from '../../../../../src/protocol/schemas/workers.ts';
+import { type Clock, systemClock } from '../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../src/shared/logger.ts';
+import { decodeValue, encodeValue } from '../../../../../src/shared/payload.ts';
 import type {
   ExecutionOutcome,
   RunningAttempt,
-} from '../../../../../src/worker/executors/executor.js';
-import { HandlerThreads } from '../../../../../src/worker/executors/handler/threads.js';
-import { AttemptOutput } from '../../../../../src/worker/executors/output.js';
-import type { AttemptResources } from '../../../../../src/worker/resources/attempt-resources.js';
-import { Worker } from '../../../../../src/worker/worker.js';
-import t, { type Test } from '../../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../../support/manual-clock.js';
-import { assignment, handler } from '../../../../support/worker/helpers.js';
+} from '../../../../../src/worker/executors/executor.ts';
+import { HandlerThreads } from '../../../../../src/worker/executors/handler/threads.ts';
+import { AttemptOutput } from '../../../../../src/worker/executors/output.ts';
+import type { AttemptResources } from '../../../../../src/worker/resources/attempt-resources.ts';
+import { Worker } from '../../../../../src/worker/worker.ts';
+import t, { type Test } from '../../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../../support/manual-clock.ts';
+import { assignment, handler } from '../../../../support/worker/helpers.ts';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 

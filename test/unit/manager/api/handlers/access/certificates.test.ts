@@ -1,14 +1,14 @@
 /** Signing blocks the event loop, so a manager queues up to 100 requests and signs them in turn. */
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
-import { createState } from '../../../../../../src/cluster/state/state.js';
-import { certificateHandlers } from '../../../../../../src/manager/api/handlers/access/certificates.js';
-import { createCa } from '../../../../../../src/manager/keys/certificates.js';
-import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
-import type { QuorateError } from '../../../../../../src/protocol/errors.js';
-import { systemRandom as random } from '../../../../../../src/shared/random.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../../support/manual-clock.js';
+import { createState } from '../../../../../../src/cluster/state/state.ts';
+import { certificateHandlers } from '../../../../../../src/manager/api/handlers/access/certificates.ts';
+import { createCa } from '../../../../../../src/manager/keys/certificates.ts';
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
+import type { QuorateError } from '../../../../../../src/protocol/errors.ts';
+import { systemRandom as random } from '../../../../../../src/shared/random.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../../support/manual-clock.ts';
 
 t.test(
   'a burst of requests for certificates is signed one per pass of the event loop, and its excess is rejected',

@@ -1,11 +1,11 @@
 /** A delete by filter obeys the rules of the single call. */
 
-import { MAX_SLICE_TASKS } from '../../../../../../src/manager/api/handlers/bulk/change.js';
-import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
-import { children, job } from '../../../../../support/cluster/story.js';
-import t from '../../../../../support/exact-tap.js';
-import { FAMILY, openFamily } from '../../../../../support/manager/family-story.js';
-import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+import { MAX_SLICE_TASKS } from '../../../../../../src/manager/api/handlers/bulk/change.ts';
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
+import { children, job } from '../../../../../support/cluster/story.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { FAMILY, openFamily } from '../../../../../support/manager/family-story.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
 
 /** Submits and cancels tasks, whose ids are their numbers. */
 async function openCancelled(count: number) {

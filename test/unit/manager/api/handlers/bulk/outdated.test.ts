@@ -1,7 +1,7 @@
 /** A bulk retry of debounced tasks must never save an old price over a newer one. */
 
-import t from '../../../../../support/exact-tap.js';
-import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+import t from '../../../../../support/exact-tap.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
 
 async function open(options = {}, onConflict = 'coalesce') {
   const story = await openStory({ limits: { retryWindowMs: 0 }, ...options });

@@ -3,14 +3,14 @@
  * handlers.
  */
 
-import { findTask } from '../../../../../../src/cluster/queries/views.js';
-import { MAX_SLICE_TASKS } from '../../../../../../src/manager/api/handlers/bulk/change.js';
-import { nodeId, session, taskId } from '../../../../../../src/model/ids.js';
-import { must } from '../../../../../../src/model/util/invariant.js';
-import { item } from '../../../../../support/cluster/replicas.js';
-import { children, type Entry, FINAL, times } from '../../../../../support/cluster/story.js';
-import t from '../../../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../../../support/manager/virtual-cluster.js';
+import { findTask } from '../../../../../../src/cluster/queries/views.ts';
+import { MAX_SLICE_TASKS } from '../../../../../../src/manager/api/handlers/bulk/change.ts';
+import { nodeId, session, taskId } from '../../../../../../src/model/ids.ts';
+import { must } from '../../../../../../src/model/util/invariant.ts';
+import { item } from '../../../../../support/cluster/replicas.ts';
+import { children, type Entry, FINAL, times } from '../../../../../support/cluster/story.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../../../support/manager/virtual-cluster.ts';
 
 const run = { type: 'handler', name: 'work' } as const;
 const BEGIN_REFUND: Entry = { kind: 'begin', name: 'refund', seen: 99, nonCancellable: true };

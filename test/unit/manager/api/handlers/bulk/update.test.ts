@@ -1,9 +1,9 @@
 /** An update by filter obeys the rules of the single call. */
 
-import { MAX_SLICE_TASKS } from '../../../../../../src/manager/api/handlers/bulk/change.js';
-import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
-import t from '../../../../../support/exact-tap.js';
-import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+import { MAX_SLICE_TASKS } from '../../../../../../src/manager/api/handlers/bulk/change.ts';
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
 
 const delayed = (id: string, fields = {}) => ({ id, run, delay: '1h', ...fields });
 

@@ -3,19 +3,19 @@
  * Uses virtual time.
  */
 
-import { EVENT_ACTIONS } from '../../../../../../src/cluster/commands/table.js';
-import { createCa } from '../../../../../../src/manager/keys/certificates.js';
-import { createRecoveryKey } from '../../../../../../src/manager/keys/recovery-key.js';
-import type { Caller } from '../../../../../../src/manager/shared/roles.js';
-import { EVENT_TYPES } from '../../../../../../src/model/event-types.js';
-import { nodeId, session as toSession } from '../../../../../../src/model/ids.js';
-import type { JsonRoute, routes } from '../../../../../../src/protocol/routes.js';
-import { systemRandom } from '../../../../../../src/shared/random.js';
-import t from '../../../../../support/exact-tap.js';
+import { EVENT_ACTIONS } from '../../../../../../src/cluster/commands/table.ts';
+import { createCa } from '../../../../../../src/manager/keys/certificates.ts';
+import { createRecoveryKey } from '../../../../../../src/manager/keys/recovery-key.ts';
+import type { Caller } from '../../../../../../src/manager/shared/roles.ts';
+import { EVENT_TYPES } from '../../../../../../src/model/event-types.ts';
+import { nodeId, session as toSession } from '../../../../../../src/model/ids.ts';
+import type { JsonRoute, routes } from '../../../../../../src/protocol/routes.ts';
+import { systemRandom } from '../../../../../../src/shared/random.ts';
+import t from '../../../../../support/exact-tap.ts';
 import {
   VirtualCluster,
   type VirtualManager,
-} from '../../../../../support/manager/virtual-cluster.js';
+} from '../../../../../support/manager/virtual-cluster.ts';
 
 /** Routes that are called by processes, and `createBackup`, which only brings a backup forward. */
 type Machine =

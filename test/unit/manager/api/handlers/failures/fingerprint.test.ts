@@ -10,12 +10,12 @@ import {
   describeFailure,
   type FailedTask,
   getFingerprint,
-} from '../../../../../../src/manager/api/handlers/failures/fingerprint.js';
-import { findStatus } from '../../../../../../src/manager/api/handlers/failures/message.js';
-import { NO_RESULT } from '../../../../../../src/model/task.js';
-import { errorToOutcome } from '../../../../../../src/worker/executors/errors.js';
-import t from '../../../../../support/exact-tap.js';
-import { packageRoot } from '../../../../../support/package-root.js';
+} from '../../../../../../src/manager/api/handlers/failures/fingerprint.ts';
+import { findStatus } from '../../../../../../src/manager/api/handlers/failures/message.ts';
+import { NO_RESULT } from '../../../../../../src/model/task.ts';
+import { errorToOutcome } from '../../../../../../src/worker/executors/errors.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { packageRoot } from '../../../../../support/package-root.ts';
 
 /** The causes that are split into several groups, or share a group with another. */
 function findMisgrouped(set: string): string[] {

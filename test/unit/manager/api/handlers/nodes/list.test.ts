@@ -1,19 +1,19 @@
 /** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
 
-import { listTrouble } from '../../../../../../src/manager/alerts/nodes.js';
-import { computeScheduleAlerts } from '../../../../../../src/manager/alerts/schedules.js';
+import { listTrouble } from '../../../../../../src/manager/alerts/nodes.ts';
+import { computeScheduleAlerts } from '../../../../../../src/manager/alerts/schedules.ts';
 import {
   formatNodePosition,
   selectNodes,
-} from '../../../../../../src/manager/api/handlers/nodes/list.js';
-import { NodeFailures } from '../../../../../../src/manager/leadership/nodes/failures.js';
-import { toScope } from '../../../../../../src/model/access/scope.js';
-import { nodeId, type TaskId } from '../../../../../../src/model/ids.js';
-import { NODE_ORDERS } from '../../../../../../src/model/nodes/sort-order.js';
-import { createTestCluster } from '../../../../../../src/testing/index.js';
-import { Cluster } from '../../../../../support/cluster/replicas.js';
-import t from '../../../../../support/exact-tap.js';
-import { toAlertQuery } from '../../../../../support/manager/alert-query.js';
+} from '../../../../../../src/manager/api/handlers/nodes/list.ts';
+import { NodeFailures } from '../../../../../../src/manager/leadership/nodes/failures.ts';
+import { toScope } from '../../../../../../src/model/access/scope.ts';
+import { nodeId, type TaskId } from '../../../../../../src/model/ids.ts';
+import { NODE_ORDERS } from '../../../../../../src/model/nodes/sort-order.ts';
+import { createTestCluster } from '../../../../../../src/testing/index.ts';
+import { Cluster } from '../../../../../support/cluster/replicas.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { toAlertQuery } from '../../../../../support/manager/alert-query.ts';
 
 t.test('a broken node has its failures and an alert, though no task has failed', async (t) => {
   const cluster = await createTestCluster();

@@ -1,7 +1,7 @@
 /** The pause of one group meets a failover, an unfinished upgrade and a limited token. */
-import { taskId } from '../../../../../../src/model/ids.js';
-import t from '../../../../../support/exact-tap.js';
-import { VirtualCluster } from '../../../../../support/manager/virtual-cluster.js';
+import { taskId } from '../../../../../../src/model/ids.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { VirtualCluster } from '../../../../../support/manager/virtual-cluster.ts';
 
 const ACME = { params: { id: 'export' }, body: { group: 'acme' } };
 

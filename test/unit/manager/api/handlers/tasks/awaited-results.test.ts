@@ -1,7 +1,7 @@
 /** Submits that wait for the results of their tasks, in virtual time. */
-import { taskId } from '../../../../../../src/model/ids.js';
-import t from '../../../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../../../support/manager/virtual-cluster.js';
+import { taskId } from '../../../../../../src/model/ids.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../../../support/manager/virtual-cluster.ts';
 
 /** Lets one report end the waits of all callers. Returns how many of them took a turn. */
 async function countTurns(callers: number): Promise<number> {

@@ -1,15 +1,15 @@
 /** A delete removes a task's descendants. Every input, result and error here contains "secret". */
 
-import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
-import { taskId } from '../../../../../../src/model/ids.js';
-import { children, job } from '../../../../../support/cluster/story.js';
-import t from '../../../../../support/exact-tap.js';
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
+import { taskId } from '../../../../../../src/model/ids.ts';
+import { children, job } from '../../../../../support/cluster/story.ts';
+import t from '../../../../../support/exact-tap.ts';
 import {
   FAMILY,
   openFamily as open,
   secretRun,
-} from '../../../../../support/manager/family-story.js';
-import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+} from '../../../../../support/manager/family-story.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
 
 for (const [when, options] of [
   ['', {}],

@@ -6,11 +6,11 @@
  * the task does run again if its worker is lost.
  */
 
-import { defineHandlers } from '../../../../../../src/index.js';
-import { taskId } from '../../../../../../src/model/ids.js';
-import { createTestCluster } from '../../../../../../src/testing/index.js';
-import t from '../../../../../support/exact-tap.js';
-import { ServiceCluster } from '../../../../../support/services/service-cluster.js';
+import { defineHandlers } from '../../../../../../src/index.ts';
+import { taskId } from '../../../../../../src/model/ids.ts';
+import { createTestCluster } from '../../../../../../src/testing/index.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ServiceCluster } from '../../../../../support/services/service-cluster.ts';
 
 const run = { type: 'handler', name: 'work' };
 const BOTH = { maxAttempts: 1, maxLostAttempts: 3 };

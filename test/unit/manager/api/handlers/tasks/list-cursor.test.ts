@@ -4,10 +4,10 @@
  * A cursor is `TIMELINE:POSITION`. A timeline, written `NUMBER.NONCE`, is the history of a cluster
  * since its last restore or recovery. The clusters here have the timeline `2.test`.
  */
-import type { Storage } from '../../../../../../storage/storage.js';
-import t from '../../../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../../../support/manager/virtual-cluster.js';
-import { slow } from '../../../../../support/slow.js';
+import type { Storage } from '../../../../../../storage/storage.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../../../support/manager/virtual-cluster.ts';
+import { slow } from '../../../../../support/slow.ts';
 
 t.test(
   'lists: a page of large tasks ends after a few megabytes, and the next page continues',

@@ -4,22 +4,22 @@
  * Finished tasks are stored in *packs*. A summary of each pack, its *head*, stays in memory.
  */
 
-import { ANY_TASK, getTaskTime } from '../../../../../../src/cluster/queries/tasks/list.js';
-import { findTask } from '../../../../../../src/cluster/queries/views.js';
-import { readPack } from '../../../../../../src/cluster/state/tasks/finished.js';
+import { ANY_TASK, getTaskTime } from '../../../../../../src/cluster/queries/tasks/list.ts';
+import { findTask } from '../../../../../../src/cluster/queries/views.ts';
+import { readPack } from '../../../../../../src/cluster/state/tasks/finished.ts';
 import {
   type ListSource,
   readTaskPage,
   type TaskPageOptions,
-} from '../../../../../../src/manager/api/handlers/tasks/list.js';
-import { getInputParser } from '../../../../../../src/manager/api/http/input.js';
-import { EVERYTHING } from '../../../../../../src/model/access/scope.js';
-import type { FullTask } from '../../../../../../src/model/task.js';
-import type { ResponseOf } from '../../../../../../src/protocol/http.js';
-import type { TaskView } from '../../../../../../src/protocol/schemas/tasks.js';
-import { readInline } from '../../../../../support/cluster/replicas.js';
-import t from '../../../../../support/exact-tap.js';
-import { succeeded, VirtualCluster } from '../../../../../support/manager/virtual-cluster.js';
+} from '../../../../../../src/manager/api/handlers/tasks/list.ts';
+import { getInputParser } from '../../../../../../src/manager/api/http/input.ts';
+import { EVERYTHING } from '../../../../../../src/model/access/scope.ts';
+import type { FullTask } from '../../../../../../src/model/task.ts';
+import type { ResponseOf } from '../../../../../../src/protocol/http.ts';
+import type { TaskView } from '../../../../../../src/protocol/schemas/tasks.ts';
+import { readInline } from '../../../../../support/cluster/replicas.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { succeeded, VirtualCluster } from '../../../../../support/manager/virtual-cluster.ts';
 
 const FRAME = { functionName: 'resize', file: '/srv/a.js', line: 12, column: 3, isUser: true };
 const TASK_COUNT = 300;

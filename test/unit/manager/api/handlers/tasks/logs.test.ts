@@ -13,14 +13,14 @@ import type {
   LogPage,
   LogRequest,
   LogResponse,
-} from '../../../../../../src/protocol/schemas/logs.js';
-import type { Socket } from '../../../../../../src/protocol/worker-messages.js';
-import t from '../../../../../support/exact-tap.js';
+} from '../../../../../../src/protocol/schemas/logs.ts';
+import type { Socket } from '../../../../../../src/protocol/worker-messages.ts';
+import t from '../../../../../support/exact-tap.ts';
 import {
   running,
   VirtualCluster,
   type VirtualManager,
-} from '../../../../../support/manager/virtual-cluster.js';
+} from '../../../../../support/manager/virtual-cluster.ts';
 
 const LATENCY_MS = 0.5;
 

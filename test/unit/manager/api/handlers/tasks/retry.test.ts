@@ -1,8 +1,8 @@
 /** `retryNamedTasks` acts like one `retryTask` after another. */
 
-import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.js';
-import t from '../../../../../support/exact-tap.js';
-import { openStory, run } from '../../../../../support/manager/task-story.js';
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { openStory, run } from '../../../../../support/manager/task-story.ts';
 
 t.test('the tasks are queued in the given order, and each has its own result', async (t) => {
   const { call, report, find } = await openStory();

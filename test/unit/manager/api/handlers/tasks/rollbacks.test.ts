@@ -1,8 +1,8 @@
 /** A retry must not ship an order that the workflow's rollback has refunded. */
 
-import { taskId } from '../../../../../../src/model/ids.js';
-import t from '../../../../../support/exact-tap.js';
-import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.js';
+import { taskId } from '../../../../../../src/model/ids.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
 
 const REFUSED = { code: 'retryRejected', message: /order:refund has run .* --after-rollback/ };
 

@@ -1,7 +1,7 @@
 /** The filters `text`, `ignoreCase` and `hasGroup`, with known answers. */
-import { NOTHING } from '../../../../../support/cluster/replicas.js';
-import t from '../../../../../support/exact-tap.js';
-import { openStory } from '../../../../../support/manager/task-story.js';
+import { NOTHING } from '../../../../../support/cluster/replicas.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { openStory } from '../../../../../support/manager/task-story.ts';
 
 const TEXT = 'Müller & Söhne "GmbH" in C:\\data, ΟΔΟΣΤΡΩΜΑ';
 

@@ -7,14 +7,14 @@
  * the invariants of the state.
  */
 
-import type { LogIndex } from '../../../../../../raft/ids.js';
-import t from '../../../../../support/exact-tap.js';
-import { readLoggedCommands } from '../../../../../support/manager/logged-commands.js';
+import type { LogIndex } from '../../../../../../raft/ids.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { readLoggedCommands } from '../../../../../support/manager/logged-commands.ts';
 import {
   running,
   succeeded,
   VirtualCluster,
-} from '../../../../../support/manager/virtual-cluster.js';
+} from '../../../../../support/manager/virtual-cluster.ts';
 
 t.test(
   'one manager: a task is submitted, assigned over the stream, reported, and read back',

@@ -1,7 +1,7 @@
 /** How a worker notices the exit of a container while the engine is down. */
-import { ExitWatch } from '../../../../../../src/worker/executors/docker/exits/process-exit.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../../support/manual-clock.js';
+import { ExitWatch } from '../../../../../../src/worker/executors/docker/exits/process-exit.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../../support/manual-clock.ts';
 
 /** `groups` has the control group of each pid. The test may change it, as processes come and go. */
 function createMachine(groups: Record<string, string>) {

@@ -1,9 +1,9 @@
 /** Which images a worker removes when the disk of its engine is short of space. */
-import { silentLogger as logger } from '../../../../../../src/shared/logger.js';
-import type { DockerClient } from '../../../../../../src/worker/executors/docker/client.js';
-import { PulledImages } from '../../../../../../src/worker/executors/docker/images/cleanup.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../../support/manual-clock.js';
+import { silentLogger as logger } from '../../../../../../src/shared/logger.ts';
+import type { DockerClient } from '../../../../../../src/worker/executors/docker/client.ts';
+import { PulledImages } from '../../../../../../src/worker/executors/docker/images/cleanup.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../../support/manual-clock.ts';
 
 const HOUR_MS = 3_600_000;
 

@@ -1,6 +1,6 @@
-import { listReportedVolumes } from '../../../../../../src/worker/executors/docker/images/image.js';
-import { refuseUncoveredVolumes } from '../../../../../../src/worker/executors/docker/images/uncovered-volumes.js';
-import t from '../../../../../support/exact-tap.js';
+import { listReportedVolumes } from '../../../../../../src/worker/executors/docker/images/image.ts';
+import { refuseUncoveredVolumes } from '../../../../../../src/worker/executors/docker/images/uncovered-volumes.ts';
+import t from '../../../../../support/exact-tap.ts';
 
 t.test('every VOLUME is checked, although a status has room for only eight', async (t) => {
   const paths = [...'abcdefghi'].map((name) => `/${name}`).with(0, `/${'a'.repeat(200)}`);

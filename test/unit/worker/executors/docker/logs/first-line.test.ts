@@ -1,8 +1,8 @@
 /** A restarted worker attaches to a container in the middle of a line that does not end. */
-import { FirstLine } from '../../../../../../src/worker/executors/docker/logs/first-line.js';
-import type { LogLine } from '../../../../../../src/worker/executors/docker/logs/frames.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../../support/manual-clock.js';
+import { FirstLine } from '../../../../../../src/worker/executors/docker/logs/first-line.ts';
+import type { LogLine } from '../../../../../../src/worker/executors/docker/logs/frames.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../../support/manual-clock.ts';
 
 const toFrame = (text: string): LogLine => ({
   stream: 'stdout',

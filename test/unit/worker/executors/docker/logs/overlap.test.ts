@@ -8,8 +8,8 @@ import {
   countStored,
   countUnattached,
   type Line,
-} from '../../../../../../src/worker/executors/docker/logs/overlap.js';
-import t from '../../../../../support/exact-tap.js';
+} from '../../../../../../src/worker/executors/docker/logs/overlap.ts';
+import t from '../../../../../support/exact-tap.ts';
 
 /** `a@10 b@10.5` stands for the line `a` at second 10, and the line `b` half a second later. */
 const parse = (lines: string): Line[] =>

@@ -1,5 +1,5 @@
-import { createWithRelativeLinks } from '../../../../../../src/worker/executors/docker/mounts/relative-links.js';
-import t from '../../../../../support/exact-tap.js';
+import { createWithRelativeLinks } from '../../../../../../src/worker/executors/docker/mounts/relative-links.ts';
+import t from '../../../../../support/exact-tap.ts';
 
 t.test('a loop of links ends, even if the engine does not report it', async (t) => {
   let reads = 0;

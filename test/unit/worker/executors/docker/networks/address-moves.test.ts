@@ -6,12 +6,12 @@
  * starts the new instance first (a *surge*). Addresses are called a0, a1 and so on.
  */
 
-import { AddressMoves } from '../../../../../../src/worker/executors/docker/networks/address-moves.js';
+import { AddressMoves } from '../../../../../../src/worker/executors/docker/networks/address-moves.ts';
 import {
   chooseAddress,
   sortAddresses,
-} from '../../../../../../src/worker/executors/docker/networks/subnets.js';
-import t from '../../../../../support/exact-tap.js';
+} from '../../../../../../src/worker/executors/docker/networks/subnets.ts';
+import t from '../../../../../support/exact-tap.ts';
 
 /** The instances of a service on one node. Each starts with a new address. */
 function createService({ replicas, stopsFirst }: { replicas: number; stopsFirst: boolean }) {

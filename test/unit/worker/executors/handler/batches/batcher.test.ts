@@ -3,23 +3,23 @@
  * fakes that note what they are told. integration/sdk/batches.test.ts has whole tasks.
  */
 import * as fc from 'fast-check';
-import type { HandlerContext } from '../../../../../../src/protocol/handlers.js';
+import type { HandlerContext } from '../../../../../../src/protocol/handlers.ts';
 import type {
   BatchContext,
   BatchSettings,
-} from '../../../../../../src/worker/executors/handler/batches/batched.js';
-import { Batcher } from '../../../../../../src/worker/executors/handler/batches/batcher.js';
+} from '../../../../../../src/worker/executors/handler/batches/batched.ts';
+import { Batcher } from '../../../../../../src/worker/executors/handler/batches/batcher.ts';
 import {
   type Batch,
   Collector,
-} from '../../../../../../src/worker/executors/handler/batches/collector.js';
-import { sendBatch } from '../../../../../../src/worker/executors/handler/batches/send.js';
+} from '../../../../../../src/worker/executors/handler/batches/collector.ts';
+import { sendBatch } from '../../../../../../src/worker/executors/handler/batches/send.ts';
 import {
   type CodeOwner,
   getCurrentOwner,
-} from '../../../../../../src/worker/executors/handler/current-attempt.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../../../support/manual-clock.js';
+} from '../../../../../../src/worker/executors/handler/current-attempt.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../../../support/manual-clock.ts';
 
 interface ItemOptions extends Partial<Pick<HandlerContext, 'queue' | 'group' | 'secrets'>> {
   readonly runsAlone?: boolean;

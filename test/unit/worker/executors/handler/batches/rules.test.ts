@@ -2,34 +2,34 @@
  * The tables of docs/guides/batches.md: which items run alone, what a failed call costs an item,
  * and which options and workers are refused. Each limit is tried from both sides.
  */
-import { LATE_CALL_IN_BATCH } from '../../../../../../src/model/tasks/attempts.js';
-import type { HandlerContext } from '../../../../../../src/protocol/handlers.js';
-import type { Assignment } from '../../../../../../src/protocol/schemas/workers.js';
-import { silentLogger } from '../../../../../../src/shared/logger.js';
+import { LATE_CALL_IN_BATCH } from '../../../../../../src/model/tasks/attempts.ts';
+import type { HandlerContext } from '../../../../../../src/protocol/handlers.ts';
+import type { Assignment } from '../../../../../../src/protocol/schemas/workers.ts';
+import { silentLogger } from '../../../../../../src/shared/logger.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type StopReason,
-} from '../../../../../../src/worker/executors/executor.js';
+} from '../../../../../../src/worker/executors/executor.ts';
 import {
   batched,
   getBatchSize,
-} from '../../../../../../src/worker/executors/handler/batches/batched.js';
+} from '../../../../../../src/worker/executors/handler/batches/batched.ts';
 import {
   mustRunAlone,
   nameRetryAfter,
   toItemOutcome,
-} from '../../../../../../src/worker/executors/handler/batches/isolation.js';
-import { ItemCall } from '../../../../../../src/worker/executors/handler/batches/item-call.js';
+} from '../../../../../../src/worker/executors/handler/batches/isolation.ts';
+import { ItemCall } from '../../../../../../src/worker/executors/handler/batches/item-call.ts';
 import {
   refuseBatchesInThreads,
   refuseBatchesOfOne,
   warnOfShortBatches,
-} from '../../../../../../src/worker/executors/handler/batches/slots.js';
-import { AttemptOutput } from '../../../../../../src/worker/executors/output.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock } from '../../../../../support/manual-clock.js';
-import { assignment } from '../../../../../support/worker/helpers.js';
+} from '../../../../../../src/worker/executors/handler/batches/slots.ts';
+import { AttemptOutput } from '../../../../../../src/worker/executors/output.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock } from '../../../../../support/manual-clock.ts';
+import { assignment } from '../../../../../support/worker/helpers.ts';
 
 /** What has happened to an item before this attempt. */
 interface Past {

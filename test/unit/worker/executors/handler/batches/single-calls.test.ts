@@ -2,21 +2,21 @@
  * What an item waits for before its attempt starts: its turn for a single call, the end of a pause
  * that the receiver has asked for, or a process for its batch.
  */
-import type { Assignment } from '../../../../../../src/protocol/schemas/workers.js';
+import type { Assignment } from '../../../../../../src/protocol/schemas/workers.ts';
 import {
   createOutcome,
   type ExecutionOutcome,
   type ExecutorHooks,
   finishedAttempt,
   type Reservation,
-} from '../../../../../../src/worker/executors/executor.js';
-import { nameRetryAfter } from '../../../../../../src/worker/executors/handler/batches/isolation.js';
-import { SingleCalls } from '../../../../../../src/worker/executors/handler/batches/single-calls.js';
-import { ProcessBatches } from '../../../../../../src/worker/executors/handler/processes/batches.js';
-import type { ProcessCall } from '../../../../../../src/worker/executors/handler/processes/call.js';
-import t from '../../../../../support/exact-tap.js';
-import { ManualClock, settle } from '../../../../../support/manual-clock.js';
-import { assignment } from '../../../../../support/worker/helpers.js';
+} from '../../../../../../src/worker/executors/executor.ts';
+import { nameRetryAfter } from '../../../../../../src/worker/executors/handler/batches/isolation.ts';
+import { SingleCalls } from '../../../../../../src/worker/executors/handler/batches/single-calls.ts';
+import { ProcessBatches } from '../../../../../../src/worker/executors/handler/processes/batches.ts';
+import type { ProcessCall } from '../../../../../../src/worker/executors/handler/processes/call.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { ManualClock, settle } from '../../../../../support/manual-clock.ts';
+import { assignment } from '../../../../../support/worker/helpers.ts';
 
 const HOUR_MS = 3_600_000;
 const HOOKS = {} as ExecutorHooks;

@@ -1,14 +1,14 @@
 /** Batched handlers in one real Python process. The worker's clock moves only when a test moves it. */
 import { writeFileSync } from 'node:fs';
-import { decodeValue } from '../../../../../../src/shared/payload.js';
-import type { ExecutionOutcome } from '../../../../../../src/worker/executors/executor.js';
-import { isAlive } from '../../../../../support/e2e/cluster.js';
-import t, { type Test } from '../../../../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../../../../support/linux.js';
-import { findPython, NEEDS_PYTHON, PYTHON } from '../../../../../support/python.js';
-import { waitFor } from '../../../../../support/wait.js';
-import { assignment } from '../../../../../support/worker/helpers.js';
-import { open, TASKS } from '../../../../../support/worker/process-pool.js';
+import { decodeValue } from '../../../../../../src/shared/payload.ts';
+import type { ExecutionOutcome } from '../../../../../../src/worker/executors/executor.ts';
+import { isAlive } from '../../../../../support/e2e/cluster.ts';
+import t, { type Test } from '../../../../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../../../../support/linux.ts';
+import { findPython, NEEDS_PYTHON, PYTHON } from '../../../../../support/python.ts';
+import { waitFor } from '../../../../../support/wait.ts';
+import { assignment } from '../../../../../support/worker/helpers.ts';
+import { open, TASKS } from '../../../../../support/worker/process-pool.ts';
 
 t.setTimeout(0);
 const NEEDS = { skip: NEEDS_PYTHON.skip || NEEDS_LINUX.skip };

@@ -8,15 +8,15 @@
  */
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { WorkerOutput } from '../../../../../../src/worker/executors/handler/processes/worker-output.js';
-import { isAlive, temporary } from '../../../../../support/e2e/cluster.js';
-import t, { type Test } from '../../../../../support/exact-tap.js';
-import { NEEDS_LINUX } from '../../../../../support/linux.js';
-import { packageRoot } from '../../../../../support/package-root.js';
-import { containing } from '../../../../../support/pattern.js';
-import { NEEDS_PYTHON, PYTHON } from '../../../../../support/python.js';
-import { waitFor } from '../../../../../support/wait.js';
-import { open, TASKS } from '../../../../../support/worker/process-pool.js';
+import { WorkerOutput } from '../../../../../../src/worker/executors/handler/processes/worker-output.ts';
+import { isAlive, temporary } from '../../../../../support/e2e/cluster.ts';
+import t, { type Test } from '../../../../../support/exact-tap.ts';
+import { NEEDS_LINUX } from '../../../../../support/linux.ts';
+import { packageRoot } from '../../../../../support/package-root.ts';
+import { containing } from '../../../../../support/pattern.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../../../../support/python.ts';
+import { waitFor } from '../../../../../support/wait.ts';
+import { open, TASKS } from '../../../../../support/worker/process-pool.ts';
 
 t.setTimeout(0);
 const NEEDS = { skip: NEEDS_PYTHON.skip || NEEDS_LINUX.skip };

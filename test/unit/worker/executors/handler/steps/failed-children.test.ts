@@ -1,17 +1,17 @@
 /** How the error of a child reaches its parent, which decides by that error what to undo. */
 
-import { MAX_ERROR_DETAILS_CHARS } from '../../../../../../src/model/steps/history.js';
-import { errorToOutcome } from '../../../../../../src/worker/executors/errors.js';
-import { createOutcome } from '../../../../../../src/worker/executors/executor.js';
-import type { StepsHost } from '../../../../../../src/worker/executors/handler/steps/calls.js';
+import { MAX_ERROR_DETAILS_CHARS } from '../../../../../../src/model/steps/history.ts';
+import { errorToOutcome } from '../../../../../../src/worker/executors/errors.ts';
+import { createOutcome } from '../../../../../../src/worker/executors/executor.ts';
+import type { StepsHost } from '../../../../../../src/worker/executors/handler/steps/calls.ts';
 import {
   readFailedChildren,
   toFailuresStep,
   withDetails,
-} from '../../../../../../src/worker/executors/handler/steps/failed-children.js';
-import { SecretMask } from '../../../../../../src/worker/executors/secret-mask.js';
-import t from '../../../../../support/exact-tap.js';
-import { assignment } from '../../../../../support/worker/helpers.js';
+} from '../../../../../../src/worker/executors/handler/steps/failed-children.ts';
+import { SecretMask } from '../../../../../../src/worker/executors/secret-mask.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { assignment } from '../../../../../support/worker/helpers.ts';
 
 const NO_SECRETS = new SecretMask({});
 

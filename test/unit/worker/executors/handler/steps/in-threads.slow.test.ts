@@ -4,15 +4,15 @@
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { QuorateClient } from '../../../../../../src/client/index.js';
-import type { Handler } from '../../../../../../src/index.js';
-import { silentLogger } from '../../../../../../src/shared/logger.js';
-import { StoppedError, Worker } from '../../../../../../src/worker/index.js';
-import t from '../../../../../support/exact-tap.js';
-import { InProcessCluster } from '../../../../../support/manager/in-process-cluster.js';
-import { take } from '../../../../../support/sdk/stream-events.js';
-import { isQuick } from '../../../../../support/slow.js';
-import { waitFor } from '../../../../../support/wait.js';
+import { QuorateClient } from '../../../../../../src/client/index.ts';
+import type { Handler } from '../../../../../../src/index.ts';
+import { silentLogger } from '../../../../../../src/shared/logger.ts';
+import { StoppedError, Worker } from '../../../../../../src/worker/index.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { InProcessCluster } from '../../../../../support/manager/in-process-cluster.ts';
+import { take } from '../../../../../support/sdk/stream-events.ts';
+import { isQuick } from '../../../../../support/slow.ts';
+import { waitFor } from '../../../../../support/wait.ts';
 
 t.setTimeout(300_000);
 

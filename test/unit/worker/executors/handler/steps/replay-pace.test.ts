@@ -4,16 +4,16 @@
  * reference.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { HistoryEntry } from '../../../../../../src/model/steps/history.js';
-import { RUN_OPTIONS } from '../../../../../../src/model/task.js';
-import type { Handler } from '../../../../../../src/protocol/handlers.js';
-import { type Clock, systemClock } from '../../../../../../src/shared/clock.js';
-import { silentLogger } from '../../../../../../src/shared/logger.js';
-import type { HistoryPort } from '../../../../../../src/worker/executors/executor.js';
-import { createHandlerExecutor } from '../../../../../../src/worker/executors/handler/handler.js';
-import { AttemptOutput } from '../../../../../../src/worker/executors/output.js';
-import t from '../../../../../support/exact-tap.js';
-import { seededRandom } from '../../../../../support/seeded-random.js';
+import type { HistoryEntry } from '../../../../../../src/model/steps/history.ts';
+import { RUN_OPTIONS } from '../../../../../../src/model/task.ts';
+import type { Handler } from '../../../../../../src/protocol/handlers.ts';
+import { type Clock, systemClock } from '../../../../../../src/shared/clock.ts';
+import { silentLogger } from '../../../../../../src/shared/logger.ts';
+import type { HistoryPort } from '../../../../../../src/worker/executors/executor.ts';
+import { createHandlerExecutor } from '../../../../../../src/worker/executors/handler/handler.ts';
+import { AttemptOutput } from '../../../../../../src/worker/executors/output.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { seededRandom } from '../../../../../support/seeded-random.ts';
 
 /** Time stands still, so that the speed of the machine never ends a burst. */
 const burstClock: Clock = { ...systemClock, nowMs: () => 0 };

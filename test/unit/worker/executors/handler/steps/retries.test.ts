@@ -2,28 +2,28 @@
  * What a worker decides when a step throws: whether the step is tried again, after which delay, and
  * whether its task keeps the slot meanwhile. integration/sdk has whole handlers.
  */
-import type { StepOptions } from '../../../../../../src/protocol/handlers.js';
-import type { Assignment } from '../../../../../../src/protocol/schemas/workers.js';
+import type { StepOptions } from '../../../../../../src/protocol/handlers.ts';
+import type { Assignment } from '../../../../../../src/protocol/schemas/workers.ts';
 import {
   NonRetryableError,
   PostponeError,
   RetryAfterError,
-} from '../../../../../../src/worker/executors/errors.js';
-import { Backoffs } from '../../../../../../src/worker/executors/handler/steps/backoffs.js';
+} from '../../../../../../src/worker/executors/errors.ts';
+import { Backoffs } from '../../../../../../src/worker/executors/handler/steps/backoffs.ts';
 import type {
   Call,
   StepsHost,
-} from '../../../../../../src/worker/executors/handler/steps/calls.js';
-import type { Replay } from '../../../../../../src/worker/executors/handler/steps/replay.js';
+} from '../../../../../../src/worker/executors/handler/steps/calls.ts';
+import type { Replay } from '../../../../../../src/worker/executors/handler/steps/replay.ts';
 import {
   describeFailedTry,
   type Try,
   toRetryPolicy,
-} from '../../../../../../src/worker/executors/handler/steps/retries.js';
-import { SecretMask } from '../../../../../../src/worker/executors/secret-mask.js';
-import t from '../../../../../support/exact-tap.js';
-import { settle } from '../../../../../support/manual-clock.js';
-import { assignment } from '../../../../../support/worker/helpers.js';
+} from '../../../../../../src/worker/executors/handler/steps/retries.ts';
+import { SecretMask } from '../../../../../../src/worker/executors/secret-mask.ts';
+import t from '../../../../../support/exact-tap.ts';
+import { settle } from '../../../../../support/manual-clock.ts';
+import { assignment } from '../../../../../support/worker/helpers.ts';
 
 const BACKOFF = { delay: 100, maxDelay: 300, jitter: 0 };
 const TASK: Assignment = { ...assignment(1), maxAttempts: 5, backoff: BACKOFF };

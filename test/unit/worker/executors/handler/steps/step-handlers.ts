@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, writeFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
-import { defineHandlers } from '../../../../../../src/worker/index.js';
+import { defineHandlers } from '../../../../../../src/worker/index.ts';
 
 /** The module that in-threads.slow.test.ts runs in a thread. */
 export default defineHandlers({

@@ -12,7 +12,7 @@ import type { Command } from '../src/model/command.ts';
 import { revision, taskId } from '../src/model/ids.ts';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.ts';
 import { liveRecords } from '../test/support/cluster/live-records.ts';
-import { importBuilt } from '../test/support/import-built.ts';
+import { importFromBuild } from '../test/support/other-build.ts';
 
 /** The most that a task may take, as a multiple of the other build's figure. */
 const MAX_RATIO = 1.1;
@@ -93,7 +93,7 @@ const { values } = parseArgs({
 const tasks = Number(values.tasks);
 
 async function loadBuild(root: string) {
-  const load = (path: string) => importBuilt(root, `cluster/${path}`);
+  const load = (path: string) => importFromBuild(root, `src/cluster/${path}.ts`);
   return {
     ...(await load('commands/apply')),
     ...(await load('commands/tasks/spec')),

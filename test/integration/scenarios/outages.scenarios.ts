@@ -1,5 +1,5 @@
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
-import { importServiceCluster } from '../../support/import-built.ts';
+import { importServiceCluster } from '../../support/other-build.ts';
 import type * as Helpers from '../../support/services/service-cluster.ts';
 import type { Figures, Scenario } from './scenario.ts';
 

@@ -1,6 +1,6 @@
 import type { Manifest } from '../../../src/protocol/schemas/services.ts';
 import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
-import { importServiceCluster } from '../../support/import-built.ts';
+import { importServiceCluster } from '../../support/other-build.ts';
 import type * as Helpers from '../../support/services/service-cluster.ts';
 
 /** A program without a description runs until it is stopped. */

@@ -5,7 +5,7 @@ import type { AssignedPair, Command } from '../../../src/model/command.ts';
 import { nodeId, revision, taskId } from '../../../src/model/ids.ts';
 import type { NodeSpec } from '../../../src/model/node.ts';
 import type { Scheduler } from '../../../src/scheduler/scheduler.ts';
-import { importBuilt } from '../import-built.ts';
+import { importFromBuild } from '../other-build.ts';
 
 export type Build = typeof import('../../../src/cluster/commands/apply.ts') &
   typeof import('../../../src/cluster/commands/tasks/spec.ts') &
@@ -30,7 +30,7 @@ export async function loadBuild(root: string): Promise<Build> {
     'model/node',
     'model/versions',
     'scheduler/scheduler',
-  ].map((name) => importBuilt(root, name));
+  ].map((name) => importFromBuild(root, `src/${name}.ts`));
   return Object.assign({}, ...(await Promise.all(modules)));
 }
 

@@ -27,7 +27,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.12.0', '0.13.0', '0.14.0'],
+  releases: ['0.12.0', '0.13.0', '0.14.0', '0.15.0'],
   options: {
     ...versionsOf(TASK_ROWS),
     ...versionsOf(PROGRAM_ROWS, 'run.'),

@@ -7,14 +7,14 @@ import { packageRoot } from '../support/package-root.ts';
  * Text replacements in the compiled files that add a task field, `trial`, as a later release might.
  */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
-  ['dist/src/model/versions.js', "'0.14.0']", "'0.14.0', '0.15.0']"],
+  ['dist/src/model/versions.js', "'0.15.0']", "'0.15.0', '0.16.0']"],
   [
     'dist/src/model/options/task.js',
     '    group: option(',
-    "    trial: option(text({}), { default: '', description: '', since: 12 }),\n    group: option(",
+    "    trial: option(text({}), { default: '', description: '', since: 13 }),\n    group: option(",
   ],
-  ['package.json', '"version": "0.14.0"', '"version": "0.15.0"'],
-  ['python/quorate/__init__.py', '"0.14.0"', '"0.15.0"'],
+  ['package.json', '"version": "0.15.0"', '"version": "0.16.0"'],
+  ['python/quorate/__init__.py', '"0.15.0"', '"0.16.0"'],
 ];
 
 /** Makes a copy of this build that supports one more cluster version. Returns its folder. */

@@ -20,6 +20,7 @@ import { newToken } from '../../../src/manager/keys/token.ts';
 import { startManager } from '../../../src/manager/manager.ts';
 import { HANDED_BACK } from '../../../src/model/tasks/prefetch.ts';
 import { isOlderRelease } from '../../../src/model/util/compare-releases.ts';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import { systemRandom } from '../../../src/shared/random.ts';
@@ -189,7 +190,7 @@ t.test('a new set has the records of a probation', async (t) => {
 t.test('a new set has the records of cluster version 11', async (t) => {
   const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
   const additions = [
-    '"rulesVersion":11',
+    `"rulesVersion":${getNewestVersion(VERSIONS)}`,
     '"kind":"Date"',
     '"kind":"Buffer"',
     '"scalar":',

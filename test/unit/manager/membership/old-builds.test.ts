@@ -24,7 +24,7 @@ t.test('0.12.0 is not admitted, even if the cluster still has its version', asyn
 
 t.test('a build that does not know the cluster version is not admitted', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
-  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.14\.0 or a newer/ };
+  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.15\.0 or a newer/ };
 
   await t.rejects(join(sim, {}), TOO_OLD);
   await t.rejects(join(sim, { maxVersion: getNewestVersion(VERSIONS) - 1 }), refusal);

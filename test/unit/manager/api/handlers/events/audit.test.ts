@@ -106,7 +106,7 @@ const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (
     input: { body: { maxStateBytes: 2 ** 28 } },
     event: 'updateSettings settings.changed ',
   },
-  finishUpgrade: { input: {}, event: 'setVersion version.changed 11' },
+  finishUpgrade: { input: {}, event: 'setVersion version.changed 12' },
   startVerification: { input: {}, event: 'verify cluster.changed ' },
   pause: { input: { body: { queue: 'work' } }, event: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, event: 'resume queue.active work' },

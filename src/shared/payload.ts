@@ -33,6 +33,7 @@ import {
   toRawNumber,
 } from '../model/util/json-numbers.ts';
 import { compactJson } from '../model/util/json-text.ts';
+import { isPlainJson } from '../model/util/plain-json.ts';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {
@@ -47,7 +48,7 @@ shareAcrossCopies(InvalidPayloadError, 'InvalidPayloadError');
 const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } };
 
 const hash = (bytes: Uint8Array): string =>
-  process.getBuiltinModule('node:crypto').createHash('sha256').update(bytes).digest('base64');
+  process.getBuiltinModule('node:crypto').hash('sha256', bytes, 'base64');
 
 function encodeBytes(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
   const compressed =
@@ -113,6 +114,8 @@ export function encodeValue(
 ): SerializedValue | undefined {
   if (types.isUint8Array(value))
     return encodeBytes('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
+  if (isPlainJson(value)) return encodeText(JSON.stringify(value));
+
   const text: string | undefined = stringifyPayload(value);
   if (text === undefined) return text;
 

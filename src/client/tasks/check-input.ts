@@ -10,6 +10,7 @@ import {
   listClassMembers,
 } from '../../model/util/class-members.ts';
 import { isLargeBigInt, ParsedJson, RawNumber } from '../../model/util/json-numbers.ts';
+import { isPlainJson } from '../../model/util/plain-json.ts';
 import { InvalidInputError } from '../../protocol/handlers.ts';
 
 export interface CheckOptions {
@@ -47,7 +48,7 @@ export function explainNonJson(
   value: unknown,
   { isLoose = false }: CheckOptions = {},
 ): string | null {
-  const found = findNonJson(value, MAX_JSON_DEPTH, isLoose);
+  const found = isPlainJson(value) ? null : findNonJson(value, MAX_JSON_DEPTH, isLoose);
   if (found === null) return null;
   return `${subject}${found.path.slice(0, MAX_PATH_CHARS)} is ${found.kind}. Convert it to a string, number, array or plain object`;
 }

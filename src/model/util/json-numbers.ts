@@ -13,6 +13,7 @@
  * with an exponent. So both arrive with their value, and Python gets an `int` or a `float`.
  */
 import { findClosingQuote } from './json-text.ts';
+import { isPlainJson } from './plain-json.ts';
 
 /**
  * Counts how often any RawJson has been serialized. If the count rises during JSON.stringify,
@@ -59,6 +60,9 @@ export const toBigInt: NumberParser = (text) => (INTEGER.test(text) ? BigInt(tex
 /** The rule of 0.13.0: an integer is a double if that double is printed with the same digits. */
 export const toPrintedNumber: NumberParser = (text) =>
   String(Number(text)) === text ? Number(text) : toBigInt(text);
+
+/** These parsers differ from JSON.parse only for numbers beyond the range of the safe integers. */
+const ROUNDING_PARSERS: ReadonlySet<NumberParser> = new Set([toBigInt, toPrintedNumber, Number]);
 
 const INTEGER = /^-?\d+$/;
 /**
@@ -111,8 +115,8 @@ function skip(text: string, index: number, step: 1 | -1, characters: string): nu
 }
 
 /**
- * May throw to reject the text of a number. The check is called for every number that a double
- * cannot hold, and possibly for other numbers too.
+ * May throw to reject the text of a number. The check is called for every number of the value that
+ * is too large for a double, and possibly for other numbers too.
  */
 type NumberCheck = (text: string) => void;
 
@@ -142,7 +146,10 @@ function parse(
   check?: NumberCheck,
 ): unknown {
   const rounded: unknown = JSON.parse(text);
+  if (ROUNDING_PARSERS.has(parseNumber) && isPlainJson(rounded)) return rounded;
   if (!hasLongNumber(text)) return rounded;
+  // PERF: floats are long, but usually have the very digits that JavaScript would write.
+  if (isPlainJson(rounded) && JSON.stringify(rounded) === text) return rounded;
 
   const quoted = replaceNumbers(text, (number) => {
     check?.(number);
@@ -264,7 +271,8 @@ function stringifyExactly(value: unknown, indent?: number, convert?: Converter):
   const before = rawTextsWritten;
   try {
     // PERF: a converter is slow in any case, so it goes straight to the second pass.
-    const text = convert ? null : JSON.stringify(value, null, indent);
+    // V8 takes twice as long if the replacer is null instead of undefined.
+    const text = convert ? null : JSON.stringify(value, undefined, indent);
     if (text !== null && rawTextsWritten === before) return text;
   } catch {
     // Perhaps a bigint. Any other error is thrown again below.
